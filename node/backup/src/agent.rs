@@ -1,15 +1,17 @@
 //! What a node does in the bucket: it uploads its parts, finds the newest complete backup, replaces damaged objects, and
 //! deletes what has expired.
 //!
-//! The agent keeps nothing that a crash could lose: each step begins with what the node's disk and the bucket hold. Only the
+//! The agent keeps nothing that it needs after a crash: each step begins with what the node's disk and the bucket hold. Only the
 //! owner of a folder uploads and deletes files there, and only on one thread, so these two never race.
+
+mod named;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use quoit_ring::backup::BackupTime;
-use quoit_ring::{ClusterRecord, NodeId, with_sources};
+use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::error::BackupError;
 use crate::log_target;
@@ -17,10 +19,13 @@ use crate::name::name_of;
 use crate::part::{Part, PartFile};
 use crate::rules::{self, Retention};
 use crate::series::{Folder, Meter, Series};
-use crate::survey::{Listing, Stock, Survey};
+use crate::survey::{Listing, Short, Stock, Survey};
+use named::Named;
 
 /// Maximum time between two surveys, in seconds. Only a survey notices that files have disappeared from the bucket.
 const SURVEY_SECONDS_MAX: u64 = 3_600;
+/// Number of changes that fail in a row from which the bucket counts as failing, and not single objects.
+const FAILURES_IN_A_ROW_MAX: u32 = 4;
 
 /// The node's own disk, as the agent sees it.
 pub(crate) trait Spool {
@@ -35,6 +40,9 @@ pub(crate) trait Spool {
 
     /// Deletes a pending part.
     fn discard(&self, time: BackupTime) -> Result<(), BackupError>;
+
+    /// Has a damaged file repaired.
+    fn report_damage(&self, file: &PartFile);
 
     /// All files that a pending or a later part can have, as far as they exist yet.
     fn hold(&self) -> Result<Held, BackupError>;
@@ -56,6 +64,8 @@ pub(crate) struct Agent {
     settled: Option<(Listing, BackupTime)>,
     /// The result of the last survey.
     pub(crate) newest_complete: Option<BackupTime>,
+    named: BTreeMap<NodeId, Named>,
+    short: Short,
 }
 
 /// What a step works with.
@@ -69,22 +79,34 @@ pub(crate) struct Step<'a> {
 
 impl Agent {
     pub(crate) fn new(node: NodeId) -> Self {
-        Self { node, settled: None, newest_complete: None }
+        Self {
+            node,
+            settled: None,
+            newest_complete: None,
+            named: BTreeMap::new(),
+            short: Short::new(),
+        }
     }
 
-    /// Uploads the oldest pending part, if there is one.
+    /// Uploads the oldest pending part, if there is one. After [`BackupError::Snapshot`], this part is not tried again.
     pub(crate) fn upload(&self, step: Step<'_>, meter: Meter<'_>) -> Result<(), BackupError> {
         let Some(&time) = step.spool.pending()?.first() else { return Ok(()) };
         let uploaded = step.spool.open(time).and_then(|(part, folder)| {
             // The data directory may have belonged to a former member or cluster.
             let is_own = part.node == self.node && part.record.ring_key == step.record.ring_key;
-            if is_own { upload_part(step.series, &part, &folder, meter) } else { Ok(()) }
+            if is_own { upload_part(step, &part, &folder, meter) } else { Ok(()) }
         });
         // A part that is damaged on this disk never gets better, and would hold up all later ones.
-        if matches!(uploaded, Ok(()) | Err(BackupError::Snapshot(_) | BackupError::Io { .. })) {
+        if matches!(uploaded, Ok(()) | Err(BackupError::Snapshot(_))) {
             step.spool.discard(time)?;
         }
-        uploaded
+        uploaded.map_err(|error| match error {
+            BackupError::Snapshot(why) => BackupError::Snapshot(format!(
+                "the part of {} does not count: {why}",
+                name_of(time)
+            )),
+            error => error,
+        })
     }
 
     /// Finds the newest complete backup, and tends the folders of which this node takes care. While nothing changes, this
@@ -111,17 +133,22 @@ impl Agent {
         self.settled = None;
         // Nothing is deleted by an earlier survey: its newest backup may have been damaged since.
         let newest = Survey::new(step.series, &listing)
-            .newest_complete(|time| rules::has_come(time, now))?;
+            .newest_complete(|time| rules::has_come(time, now), &mut self.short)?;
         self.newest_complete = newest.map(|backup| backup.time);
         let mut has_repaired = false;
+        let mut failures = Failures::default();
+        self.named.retain(|node, _| folders.contains(node));
         for node in folders {
-            let folder = NodeFolder { series: step.series, node };
-            let named = folder.expire(retention(self.newest_complete))?;
+            let mut folder = NodeFolder { step, node, failures: &mut failures };
+            let kept = folder.expire(retention(self.newest_complete))?;
+            let named = self.named.entry(node).or_default();
+            named.update(step.series, node, &kept, &listing.0[&node].marked)?;
             let held = if node == self.node { step.spool.hold()? } else { Held::default() };
             let stock = Stock::of(step.series, node)?;
-            folder.collect_garbage(&named, &stock, &held)?;
-            has_repaired |= folder.repair(&named, &stock, &held, meter)?;
+            folder.collect_garbage(named, &stock, &held)?;
+            has_repaired |= folder.repair(named, &stock, &held, meter)?;
         }
+        failures.finish()?;
         let is_final = !has_repaired && !step.series.has_undelivered();
         self.settled = is_final.then_some((listing, now));
         Ok(())
@@ -150,113 +177,144 @@ pub(crate) fn make_room(spool: &dyn Spool) -> Result<Vec<BackupTime>, BackupErro
 }
 
 /// Uploads the files that the bucket lacks, and then the manifest.
+///
+/// A file that is damaged on this disk is skipped. The manifest names it all the same. So the part does not count while the object is
+/// missing, and a restore knows what it lacks.
 fn upload_part(
-    series: &Series,
+    step: Step<'_>,
     part: &Part,
     folder: &Path,
     meter: Meter<'_>,
 ) -> Result<(), BackupError> {
+    let series = step.series;
     // The manifest may have arrived just before a crash. It is never replaced, because the backup may count on it.
     if series.times(part.node)?.contains(&part.time) {
         return Ok(());
     }
-    let (own, stock) = (NodeFolder { series, node: part.node }, Stock::of(series, part.node)?);
+    let stock = Stock::of(series, part.node)?;
+    let mut failures = Failures::default();
+    let own = NodeFolder { step, node: part.node, failures: &mut failures };
     let mut uploaded_bytes = 0;
-    for (object, file) in part.objects() {
-        if stock.flaw(&object, file).is_some() {
-            own.replace(&object, file, &folder.join(&file.name), &stock, meter)?;
-            uploaded_bytes += file.bytes;
+    let mut damage = None;
+    for (object, file) in part.objects().filter(|(object, file)| stock.flaw(object, file).is_some())
+    {
+        match own.replace(&object, file, &folder.join(&file.name), &stock, meter) {
+            Err(BackupError::Snapshot(why)) => damage = damage.or(Some(why)),
+            result => {
+                own.failures.note(result)?;
+                uploaded_bytes += file.bytes;
+            }
         }
     }
+    failures.finish()?;
     meter(series.put_part(part)?)?;
     let (backup, bytes) = (name_of(part.time), part.bytes());
     tracing::info!(target: log_target::BACKUPS, backup, bytes, uploaded_bytes, "part of a backup uploaded");
-    Ok(())
+    damage.map_or(Ok(()), |why| {
+        Err(BackupError::Snapshot(format!(
+            "{why}; the intact files are uploaded, and the node repairs the damage: then run `quoit backup now`"
+        )))
+    })
 }
 
-/// What the manifests in a node's folder name.
+/// Lets a step go on after the bucket has refused the change of one object.
 #[derive(Default)]
-struct Named {
-    /// The files, by the names of their objects.
-    files: BTreeMap<String, PartFile>,
-    /// The names of the manifests that cannot be read. They may name any file.
-    unreadable: BTreeSet<String>,
+struct Failures {
+    first: Option<BackupError>,
+    in_a_row: u32,
+}
+
+impl Failures {
+    /// Returns whether the change has succeeded, or the error that ends the step.
+    fn note(&mut self, result: Result<(), BackupError>) -> Result<bool, BackupError> {
+        self.in_a_row = if result.is_ok() { 0 } else { self.in_a_row + 1 };
+        match result {
+            Err(error @ (BackupError::Denied { .. } | BackupError::Unavailable { .. }))
+                if self.in_a_row < FAILURES_IN_A_ROW_MAX =>
+            {
+                self.first.get_or_insert(error);
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    fn finish(self) -> Result<(), BackupError> {
+        self.first.map_or(Ok(()), Err)
+    }
 }
 
 /// One node's folder in a series.
 struct NodeFolder<'a> {
-    series: &'a Series,
+    step: Step<'a>,
     node: NodeId,
+    failures: &'a mut Failures,
 }
 
 impl NodeFolder<'_> {
-    /// Deletes the expired manifests, and reads the others.
-    fn expire(&self, retention: Retention) -> Result<Named, BackupError> {
-        let (mut named, node) = (Named::default(), self.node);
-        for time in self.series.times(node)? {
+    /// Deletes the expired manifests, and returns the times of those that are left.
+    fn expire(&mut self, retention: Retention) -> Result<BTreeSet<BackupTime>, BackupError> {
+        let mut kept = BTreeSet::new();
+        for time in self.step.series.times(self.node)? {
             let backup = name_of(time);
-            if retention.is_expired(time) {
-                self.series.delete(node, Folder::Manifests, &backup)?;
-                tracing::info!(target: log_target::BACKUPS, backup, %node, "expired part of a backup deleted");
-                continue;
-            }
-            match self.series.get_part(node, time) {
-                Ok(part) => {
-                    named.files.extend(part.objects().map(|(object, it)| (object, it.clone())));
-                }
-                Err(error) if error.is_of_object() => {
-                    let reason = with_sources(&error);
-                    tracing::warn!(target: log_target::BACKUPS, reason, "no files are deleted until this manifest expires");
-                    named.unreadable.insert(backup);
-                }
-                Err(error) => return Err(error),
+            if retention.is_expired(time) && self.delete(Folder::Manifests, &backup)? {
+                tracing::info!(target: log_target::BACKUPS, backup, node = %self.node, "expired part of a backup deleted");
+            } else {
+                kept.insert(time);
             }
         }
-        Ok(named)
+        Ok(kept)
     }
 
     /// Deletes the files that no backup can need, and the marks of objects that are gone.
     fn collect_garbage(
-        &self,
+        &mut self,
         named: &Named,
         stock: &Stock,
         held: &Held,
     ) -> Result<(), BackupError> {
-        if !named.unreadable.is_empty() {
+        if named.has_unreadable {
             return Ok(());
         }
         let is_garbage = |object: &&String| {
             rules::is_garbage(named.files.contains_key(*object), held.paths.contains_key(*object))
         };
         for object in stock.objects.keys().filter(is_garbage) {
-            self.series.delete(self.node, Folder::Files, object)?;
+            self.delete(Folder::Files, object)?;
         }
         for object in stock.marked.iter().filter(is_garbage) {
-            self.series.delete(self.node, Folder::Damaged, object)?;
+            self.delete(Folder::Damaged, object)?;
         }
         Ok(())
     }
 
-    /// Uploads missing and damaged objects again, as far as the node still has their files. Returns whether there were any.
+    /// Returns whether the object is gone.
+    fn delete(&mut self, folder: Folder, name: &str) -> Result<bool, BackupError> {
+        self.failures.note(self.step.series.delete(self.node, folder, name))
+    }
+
+    /// Uploads missing and damaged objects again, as far as the node has their files intact. Returns whether there were any.
     fn repair(
-        &self,
+        &mut self,
         named: &Named,
         stock: &Stock,
         held: &Held,
         meter: Meter<'_>,
     ) -> Result<bool, BackupError> {
         let mut has_repaired = false;
-        for (object, file) in &named.files {
+        for (object, (file, _)) in &named.files {
             if let (Some(flaw), Some(path)) = (stock.flaw(object, file), held.paths.get(object)) {
-                self.replace(object, file, path, stock, meter)?;
-                tracing::warn!(target: log_target::BACKUPS, object, flaw, "object of a backup uploaded again");
-                has_repaired = true;
+                let result = self.replace(object, file, path, stock, meter);
+                if !matches!(result, Err(BackupError::Snapshot(_))) && self.failures.note(result)? {
+                    tracing::warn!(target: log_target::BACKUPS, object, flaw, "object of a backup uploaded again");
+                    has_repaired = true;
+                }
             }
         }
         Ok(has_repaired)
     }
 
-    /// Uploads a file, and then removes the mark of its earlier object.
+    /// Uploads a file, and then removes the mark of its earlier object. Tells the node if the file is damaged.
     fn replace(
         &self,
         object: &str,
@@ -265,9 +323,14 @@ impl NodeFolder<'_> {
         stock: &Stock,
         meter: Meter<'_>,
     ) -> Result<(), BackupError> {
-        self.series.put_file((self.node, object), file, path, meter)?;
+        let uploaded = self.step.series.put_file((self.node, object), file, path, meter);
+        if let Err(BackupError::Snapshot(reason)) = &uploaded {
+            tracing::warn!(target: log_target::BACKUPS, reason, "a damaged file is not uploaded");
+            self.step.spool.report_damage(file);
+        }
+        uploaded?;
         if stock.marked.contains(object) {
-            self.series.delete(self.node, Folder::Damaged, object)?;
+            self.step.series.delete(self.node, Folder::Damaged, object)?;
         }
         Ok(())
     }

@@ -1,21 +1,25 @@
 //! Turns a backup in the bucket into the folders of a snapshot, for a restore. Nothing in the bucket is changed.
+//!
+//! A damaged or missing object becomes a damaged file. Only the restore can tell which keys that concerns, and whether the other
+//! parts have enough copies of these.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::Write;
+mod folder;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::thread;
 
 use quoit_ring::NodeId;
 use quoit_ring::backup::BackupTime;
-use quoit_storage_files::snapshot::split_file_name;
+use quoit_storage::engine::Scope;
 
 use crate::error::BackupError;
 use crate::name::name_of;
 use crate::part::Part;
-use crate::rules::has_come;
+use crate::rules::{choose, has_come};
 use crate::series::Series;
-use crate::survey::{Backup, Listing, Survey};
+use crate::survey::{Backup, Listing, Short, Survey};
+use folder::{Room, Transfer};
 
 /// Maximum number of parts that are downloaded at the same time.
 const THREADS_MAX: usize = 8;
@@ -32,9 +36,9 @@ pub struct Wanted {
 /// A backup on this host.
 #[derive(Debug, Clone)]
 pub struct Downloaded {
-    /// The backup, without the parts that have turned out to be damaged.
+    /// The backup, in which the parts that have turned out to be damaged no longer count.
     pub backup: Backup,
-    /// The folder of each chosen part.
+    /// The folder of each part that the restore uses. Some may have damaged files.
     pub folders: Vec<PathBuf>,
 }
 
@@ -42,7 +46,7 @@ pub struct Downloaded {
 /// only by its time.
 ///
 /// # Errors
-/// [`BackupError::NoBackup`] if there is no such backup, or if it is not complete; or the bucket cannot be read.
+/// [`BackupError::NoBackup`] if there is no such backup, or if it has too few parts; or the bucket cannot be read.
 pub fn find(
     series: &Series,
     wanted: Wanted,
@@ -51,7 +55,11 @@ pub fn find(
     let listing = Listing::of(series)?;
     let (times, mut survey) = (listing.times(), Survey::new(series, &listing));
     let counts = |time| has_come(time, now);
-    let complete = if wanted.time.is_none() { survey.newest_complete(counts)? } else { None };
+    let complete = if wanted.time.is_none() {
+        survey.newest_complete(counts, &mut Short::new())?
+    } else {
+        None
+    };
     let newest = times.iter().copied().rfind(|time| counts(*time));
     let backup = match (complete, wanted.time.or(newest)) {
         (Some(backup), _) => backup,
@@ -68,16 +76,16 @@ pub fn find(
             return Err(BackupError::NoBackup(text.to_owned()));
         }
     };
-    check(&backup, wanted)?;
+    used_parts(&backup, wanted, &BTreeSet::new())?;
     let later = times.into_iter().filter(|time| *time > backup.time).collect();
     Ok((backup, later))
 }
 
-/// Downloads the parts of a backup into `directory`, and verifies them. A damaged part is left out if the others are enough.
+/// Downloads the parts of a backup into `directory`, and verifies them.
 /// `on_bytes` is told the length of each piece, by several threads.
 ///
 /// # Errors
-/// [`BackupError::NoBackup`] if too many parts are damaged; or the bucket or the disk fails. The caller removes the directory.
+/// [`BackupError::NoBackup`] if there are too few parts; or the bucket or the disk fails. The caller removes the directory.
 pub fn download(
     series: &Series,
     mut backup: Backup,
@@ -87,14 +95,18 @@ pub fn download(
 ) -> Result<Downloaded, BackupError> {
     let folder = |node: NodeId| directory.join(node.to_string());
     let mut done = BTreeSet::new();
+    let room = &Room::of(directory);
     loop {
-        check(&backup, wanted)?;
-        let open = backup.chosen().filter(|part| !done.contains(&part.node)).take(THREADS_MAX);
-        let results: Vec<(NodeId, Result<(), BackupError>)> = thread::scope(|scope| {
+        let used = used_parts(&backup, wanted, &done)?;
+        let tables = backup.tables.as_deref().map_or(Scope::All, Scope::Tables);
+        let open = used.iter().copied().filter(|part| !done.contains(&part.node)).take(THREADS_MAX);
+        let results: Vec<(NodeId, Result<Option<String>, BackupError>)> = thread::scope(|scope| {
             let start = |part| {
                 scope.spawn(move || {
                     let part: &Part = part;
-                    (part.node, download_part(series, part, &folder(part.node), on_bytes))
+                    let transfer =
+                        Transfer { series, part, folder: folder(part.node), room, on_bytes };
+                    (part.node, transfer.run(tables))
                 })
             };
             let threads: Vec<_> = open.map(start).collect();
@@ -102,60 +114,45 @@ pub fn download(
             joined.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
         });
         if results.is_empty() {
-            let folders = backup.chosen().map(|part| folder(part.node)).collect();
+            let folders = used.iter().map(|part| folder(part.node)).collect();
             return Ok(Downloaded { backup, folders });
         }
         for (node, result) in results {
-            match result {
-                Ok(()) => drop(done.insert(node)),
-                Err(error) if error.is_of_object() => backup.leave_out(node, error.to_string()),
-                Err(error) => return Err(error),
+            done.insert(node);
+            if let Some(reason) = result? {
+                backup.note_flaw(node, reason);
             }
         }
     }
 }
 
-fn check(backup: &Backup, wanted: Wanted) -> Result<(), BackupError> {
-    let Some(shortage) = &backup.choice.shortage else { return Ok(()) };
-    if wanted.allows_missing && !backup.parts.is_empty() {
-        return Ok(());
+/// The parts that a restore uses. Fails if these would be too few even without damage.
+fn used_parts<'a>(
+    backup: &'a Backup,
+    wanted: Wanted,
+    downloaded: &BTreeSet<NodeId>,
+) -> Result<Vec<&'a Part>, BackupError> {
+    let Some(shortage) = &backup.choice.shortage else {
+        // A damaged part is not worth a download then. With another record or hold, it could even become one that the restore needs.
+        let fits = |part: &&Part| {
+            downloaded.contains(&part.node)
+                && backup
+                    .chosen()
+                    .any(|it| it.hold == part.hold && it.record.epoch == part.record.epoch)
+        };
+        return Ok(backup.chosen().chain(backup.flawed.iter().filter(fits)).collect());
+    };
+    let all = || backup.parts.iter().chain(&backup.flawed);
+    let choice = choose(&Vec::from_iter(all().cloned()));
+    let has_parts = !choice.nodes.is_empty();
+    if choice.shortage.is_none() || (wanted.allows_missing && has_parts) {
+        return Ok(all().filter(|part| choice.nodes.contains(&part.node)).collect());
     }
     let causes = backup.unusable.iter().map(|(node, reason)| format!("; {node}: {reason}"));
     Err(BackupError::NoBackup(format!(
-        "the backup {} is not complete: {shortage}{}; `quoit backup verify` shows which backups are, and --allow-missing \
-         restores what there is",
+        "the backup {} is not complete: {shortage}{}; `quoit backup verify` shows which backups are{}",
         name_of(backup.time),
-        causes.collect::<String>()
+        causes.collect::<String>(),
+        if has_parts { ", and --allow-missing restores what there is" } else { "" }
     )))
-}
-
-fn download_part(
-    series: &Series,
-    part: &Part,
-    folder: &Path,
-    on_bytes: &(dyn Fn(u64) + Sync),
-) -> Result<(), BackupError> {
-    let stores: BTreeSet<&str> = part.files.iter().map(|it| split_file_name(&it.name).0).collect();
-    for store in stores {
-        // A store has this folder even if it has no table file.
-        let tables = folder.join(store).join("tables");
-        fs::create_dir_all(&tables).map_err(BackupError::io("made", &tables))?;
-    }
-    let mut downloaded = BTreeMap::new();
-    for file in &part.files {
-        let (object, path) = (file.object(part.time), folder.join(&file.name));
-        let unwritable = BackupError::io("written", &path);
-        // Shards share the files from before their split.
-        if let Some(twin) = downloaded.insert(object.clone(), path.clone()) {
-            let linked = fs::hard_link(&twin, &path);
-            linked.or_else(|_| fs::copy(&twin, &path).map(drop)).map_err(&unwritable)?;
-            continue;
-        }
-        let mut target = File::create(&path).map_err(&unwritable)?;
-        series.get_file((part.node, &object), file, &mut |piece| {
-            on_bytes(piece.len() as u64);
-            target.write_all(piece).map_err(&unwritable)
-        })?;
-    }
-    Ok(())
 }

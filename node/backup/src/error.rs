@@ -1,7 +1,11 @@
 //! Why an operation on backups has failed.
 
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
+
+use quoit_ring::with_sources;
+use rustix::io::Errno;
 
 /// Why an operation on backups has failed. No variant contains a secret. Every operation may be repeated.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +99,21 @@ impl BackupError {
             self,
             Self::Missing(_) | Self::Damaged { .. } | Self::Undelivered { .. } | Self::Newer(_)
         )
+    }
+
+    /// The error for a snapshot's file that cannot be read. A lack of descriptors or memory passes, and is no damage.
+    pub(crate) fn unreadable(path: &Path, error: &(dyn Error + 'static)) -> Self {
+        let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+        match causes.find_map(|cause| Errno::from_io_error(cause.downcast_ref()?)) {
+            Some(code @ (Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => {
+                Self::io("read", path)(code.into())
+            }
+            _ => Self::Snapshot(format!(
+                "{} cannot be read: {}",
+                path.display(),
+                with_sources(error)
+            )),
+        }
     }
 
     pub(crate) fn io(action: &'static str, path: &Path) -> impl Fn(io::Error) -> Self + use<> {

@@ -10,6 +10,8 @@ use crate::error::BackupError;
 const PAUSES_SECONDS: [u64; 7] = [1, 2, 4, 8, 15, 15, 15];
 /// How long after the first failure a pause may begin. An attempt takes long too if the server is silent.
 const FAILING_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of objects that are waited for in vain. Afterwards there are pauses only while lists fail too.
+const AWAITED_MAX: usize = 3;
 
 /// Is told a note for people and the length of a pause, and returns after this pause.
 type Wait = Box<dyn Fn(&str, Duration) + Send + Sync>;
@@ -59,7 +61,9 @@ impl Patience {
         mut get: impl FnMut() -> Result<(), BackupError>,
         list: impl Fn() -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        match self.repeat(path, &mut get) {
+        let waits = self.undelivered().len() < AWAITED_MAX;
+        match if waits { self.repeat(path, &mut get) } else { get() } {
+            Err(BackupError::Unavailable { .. }) if !waits => self.repeat(path, &list)?,
             Err(BackupError::Unavailable { .. } | BackupError::Denied { .. }) => list()?,
             result => return result,
         }

@@ -60,17 +60,20 @@ impl Sealer {
 }
 
 /// Turns an object, which arrives in pieces of any length, back into its content. Holds at most one frame.
+///
+/// A damaged frame becomes zeros, and the error comes at the end. So a restore can use the other frames.
 pub(crate) struct Opener<'a> {
     protection: &'a Protection,
     path: &'a str,
     /// `None` until the header is complete.
     frames: Option<Frames>,
     buffer: Vec<u8>,
+    has_damage: bool,
 }
 
 impl<'a> Opener<'a> {
     pub(crate) fn new(protection: &'a Protection, path: &'a str) -> Self {
-        Self { protection, path, frames: None, buffer: Vec::new() }
+        Self { protection, path, frames: None, buffer: Vec::new(), has_damage: false }
     }
 
     /// Takes the next piece, and passes on the frames that it completes.
@@ -94,7 +97,11 @@ impl<'a> Opener<'a> {
 
     /// Passes on the last frame. The content is whole only if this succeeds.
     pub(crate) fn finish(mut self, sink: Sink<'_>) -> Result<(), BackupError> {
-        self.open(sink)
+        self.open(sink)?;
+        if self.has_damage {
+            return Err(self.damaged("it has changed since its upload, or its end is missing"));
+        }
+        Ok(())
     }
 
     fn read_header(&mut self) -> Result<(), BackupError> {
@@ -123,10 +130,11 @@ impl<'a> Opener<'a> {
             }
             None => frames.checksum(nonce, &self.buffer[..length]) == self.buffer[length..],
         };
-        match is_intact {
-            true => sink(&self.buffer[..length]),
-            false => Err(self.damaged("it has changed since its upload, or its end is missing")),
+        if !is_intact {
+            self.has_damage = true;
+            self.buffer.fill(0);
         }
+        sink(&self.buffer[..length])
     }
 
     fn damaged(&self, reason: &'static str) -> BackupError {
@@ -209,6 +217,21 @@ mod tests {
         let digits = |at| u8::from_str_radix(&object[at..at + 2], 16).expect("hexadecimal");
         let object: Vec<u8> = (0..object.len()).step_by(2).map(digits).collect();
         assert_eq!(open(&KEY, "a/b", &object).expect("intact"), b"quoit");
+    }
+
+    #[test]
+    fn a_damaged_frame_becomes_zeros_and_the_later_ones_arrive() {
+        let mut object = seal(&KEY, "a", &vec![1; FRAME_BYTES + 5]);
+        object[HEADER_BYTES] ^= 1;
+        let mut opener = Opener::new(&KEY, "a");
+        let mut content = Vec::new();
+        let mut sink = |piece: &[u8]| {
+            content.extend_from_slice(piece);
+            Ok(())
+        };
+        opener.push(&object, &mut sink).expect("the error comes at the end");
+        assert!(opener.finish(&mut sink).is_err());
+        assert!(content == [vec![0; FRAME_BYTES], vec![1; 5]].concat());
     }
 
     #[test]

@@ -16,6 +16,7 @@ use std::time::Duration;
 use quoit_admin::names_text;
 use quoit_ring::backup::{BackupTime, Destination};
 use quoit_ring::{ClusterRecord, NodeId};
+use quoit_storage_files::snapshot::Manifest;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::bucket::{Bucket, Entries};
@@ -26,9 +27,6 @@ use crate::part::{Part, PartFile, checksum_text};
 use crate::patience::Patience;
 use crate::sealing::{self, FRAME_BYTES, Opener, Sealer, Sink};
 use crate::settings::BackupSettings;
-
-/// Maximum length of a manifest, in bytes: room for the record of a large cluster and 100,000 files.
-const MANIFEST_BYTES_MAX: usize = 64 << 20;
 
 /// Is told the length of each piece that is transferred. It may wait to limit the rate, or fail to end the transfer.
 pub(crate) type Meter<'a> = &'a mut dyn FnMut(u64) -> Result<(), BackupError>;
@@ -215,7 +213,17 @@ impl Series {
 
     /// Uploads a manifest. Returns the length of its object.
     pub(crate) fn put_part(&self, part: &Part) -> Result<u64, BackupError> {
-        self.put(&self.path(part.node, Folder::Manifests, &name_of(part.time)), &part.encode())
+        self.put_part_within(part, Manifest::BYTES_MAX)
+    }
+
+    pub(crate) fn put_part_within(&self, part: &Part, bytes_max: u64) -> Result<u64, BackupError> {
+        let bytes = part.encode();
+        if bytes.len() as u64 > bytes_max {
+            return Err(BackupError::Snapshot(format!(
+                "its manifest would be longer than the {bytes_max} bytes that a restore reads: spread the data over more nodes"
+            )));
+        }
+        self.put(&self.path(part.node, Folder::Manifests, &name_of(part.time)), &bytes)
     }
 
     pub(crate) fn get_part(&self, node: NodeId, time: BackupTime) -> Result<Part, BackupError> {
@@ -224,7 +232,11 @@ impl Series {
         let mut bytes = Vec::new();
         self.get(&object, &mut |piece| {
             bytes.extend_from_slice(piece);
-            if bytes.len() > MANIFEST_BYTES_MAX { Err(damaged("it is too long")) } else { Ok(()) }
+            if bytes.len() as u64 > Manifest::BYTES_MAX {
+                Err(damaged("it is too long"))
+            } else {
+                Ok(())
+            }
         })?;
         // The bytes are as they were uploaded, so only another program can have written what this one does not understand.
         let part = Part::decode(&bytes).ok_or_else(|| BackupError::Newer(object.clone()))?;
@@ -232,7 +244,8 @@ impl Series {
         if is_right { Ok(part) } else { Err(damaged("it is the manifest of another part")) }
     }
 
-    /// Uploads a file of this host as `object`. If the file does not have its checksum, no object appears.
+    /// Uploads a file of this host as `object`. If the file is damaged, no object appears, and the error is
+    /// [`BackupError::Snapshot`].
     pub(crate) fn put_file(
         &self,
         (node, object): (NodeId, &str),
@@ -241,8 +254,8 @@ impl Series {
         meter: Meter<'_>,
     ) -> Result<(), BackupError> {
         let path = self.path(node, Folder::Files, object);
-        let unreadable = BackupError::io("read", source);
-        let reader = File::open(source).map_err(&unreadable)?;
+        let unreadable = |error: std::io::Error| BackupError::unreadable(source, &error);
+        let reader = File::open(source).map_err(unreadable)?;
         let (mut sealer, header) = Sealer::new(&self.protection, &path);
         let (mut header, mut hasher, mut has_ended) = (Some(header), Xxh3Default::new(), false);
         self.bucket.put(&path, &mut || {
@@ -250,12 +263,12 @@ impl Series {
                 return Ok(header.take());
             }
             let mut frame = Vec::with_capacity(sealing::SEALED_FRAME_BYTES);
-            (&reader).take(FRAME_BYTES as u64).read_to_end(&mut frame).map_err(&unreadable)?;
+            (&reader).take(FRAME_BYTES as u64).read_to_end(&mut frame).map_err(unreadable)?;
             hasher.update(&frame);
             has_ended = frame.len() < FRAME_BYTES;
             if has_ended && checksum_text(hasher.digest128()) != file.checksum {
                 return Err(BackupError::Snapshot(format!(
-                    "{} is damaged on this node's disk: see `quoit scrub status`",
+                    "{} is damaged on this node's disk",
                     file.name
                 )));
             }

@@ -53,6 +53,10 @@ pub trait Host: Send + Sync {
 
     /// Takes hold of the present table files of each shard.
     fn hold_tables(&self) -> Vec<HeldTables>;
+
+    /// Has a file repaired that an upload has found damaged. Name and checksum are those of a snapshot's manifest, which may be from
+    /// before a split. Must not block.
+    fn report_damage(&self, _name: &str, _checksum: &str) {}
 }
 
 /// Makes, uploads and deletes a node's parts of backups, and inspects the bucket for operators. No method waits for the disk

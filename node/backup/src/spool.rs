@@ -83,10 +83,12 @@ impl Spool for SnapshotSpool {
 
     fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError> {
         let folder = self.snapshots.folder(&snapshot_name(time));
-        let snapshot = Snapshot::open(&folder).map_err(|error| failed(&error))?;
-        let is_trusted = snapshot.trust().map_err(|error| failed(&error))?;
+        let snapshot =
+            Snapshot::open(&folder).map_err(|error| BackupError::unreadable(&folder, &error))?;
+        let is_trusted =
+            snapshot.trust().map_err(|error| BackupError::unreadable(&folder, &error))?;
         let path = folder.join(MANIFEST_FILE);
-        let own = fs::read(&path).map_err(BackupError::io("read", &path))?;
+        let own = fs::read(&path).map_err(|error| BackupError::unreadable(&path, &error))?;
         let (node, manifest) = (snapshot.manifest.node(), snapshot.manifest);
         let files = manifest.files.into_iter().map(|it| (it.name, it.bytes, it.checksum));
         let own = (MANIFEST_FILE.to_owned(), own.len() as u64, checksum_text(xxh3_128(&own)));
@@ -117,11 +119,19 @@ impl Spool for SnapshotSpool {
         }
     }
 
+    fn report_damage(&self, file: &PartFile) {
+        self.host.report_damage(&file.name, &file.checksum);
+    }
+
     fn hold(&self) -> Result<Held, BackupError> {
         let _making = self.lock();
         let mut held = Held::default();
         for time in self.times()? {
-            let (part, folder) = self.open(time)?;
+            let (part, folder) = match self.open(time) {
+                // A damaged part will never be uploaded.
+                Err(BackupError::Snapshot(_)) => continue,
+                opened => opened?,
+            };
             held.paths.extend(part.objects().map(|(object, it)| (object, folder.join(&it.name))));
         }
         let shards = self.host.hold_tables();

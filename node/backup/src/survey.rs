@@ -7,8 +7,8 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_protocol::backup::{Inventory, ListedBackup};
-use quoit_ring::NodeId;
 use quoit_ring::backup::BackupTime;
+use quoit_ring::{ClusterRecord, NodeId, TableId};
 
 use crate::error::BackupError;
 use crate::part::{Part, PartFile};
@@ -20,6 +20,10 @@ use crate::series::{Folder, Series};
 /// what is complete.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Listing(pub(crate) BTreeMap<NodeId, NodeListing>);
+
+/// The backups that are not complete. Each has the nodes of its parts, with a bad file of each flawed part. Only a further part, or the
+/// repair of such a file, can complete the backup.
+pub(crate) type Short = BTreeMap<BackupTime, BTreeMap<NodeId, Option<PartFile>>>;
 
 /// The manifests and the marks in one node's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,10 +80,14 @@ pub struct Backup {
     /// The other parts, each with the reason.
     pub(crate) unusable: Vec<(NodeId, String)>,
     pub(crate) choice: Choice,
+    /// Those of the other parts whose manifests can be read. A restore takes what is intact in them.
+    pub(crate) flawed: Vec<Part>,
+    /// The tables whose files are downloaded, ascending; `None` for all.
+    pub(crate) tables: Option<Vec<TableId>>,
 }
 
 impl Backup {
-    /// The parts that a restore uses.
+    /// The parts that count.
     pub(crate) fn chosen(&self) -> impl Iterator<Item = &Part> {
         self.parts.iter().filter(|part| self.choice.nodes.contains(&part.node))
     }
@@ -88,9 +96,16 @@ impl Backup {
         self.choice.shortage.is_none()
     }
 
-    /// Leaves out a part that has turned out to be unusable.
-    pub(crate) fn leave_out(&mut self, node: NodeId, reason: String) {
-        self.parts.retain(|part| part.node != node);
+    /// Limits a download to the files of the tables that `select` finds in the records of the parts.
+    pub fn keep_tables(&mut self, select: impl Fn(&ClusterRecord) -> Vec<TableId>) {
+        let all = self.parts.iter().chain(&self.flawed).flat_map(|part| select(&part.record));
+        self.tables = Some(BTreeSet::from_iter(all).into_iter().collect());
+    }
+
+    /// Stops counting a part that has turned out to be damaged.
+    pub(crate) fn note_flaw(&mut self, node: NodeId, reason: String) {
+        let Some(at) = self.parts.iter().position(|part| part.node == node) else { return };
+        self.flawed.push(self.parts.remove(at));
         self.unusable.push((node, reason));
         self.choice = rules::choose(&self.parts);
     }
@@ -123,7 +138,8 @@ impl<'a> Survey<'a> {
 
     pub(crate) fn backup(&mut self, time: BackupTime) -> Result<Backup, BackupError> {
         let (series, mut parts, mut unusable) = (self.series, Vec::new(), Vec::new());
-        for (&node, listed) in self.listing.0.iter().filter(|(_, it)| it.times.contains(&time)) {
+        let mut flawed = Vec::new();
+        for (&node, _) in self.listing.0.iter().filter(|(_, it)| it.times.contains(&time)) {
             let part = match series.get_part(node, time) {
                 Ok(part) => part,
                 Err(error) if error.is_of_object() => {
@@ -132,35 +148,72 @@ impl<'a> Survey<'a> {
                 }
                 Err(error) => return Err(error),
             };
-            let stock = match self.stocks.entry(node) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => {
-                    let objects = series.list(node, Folder::Files)?;
-                    new.insert(Stock { objects, marked: listed.marked.clone() })
-                }
-            };
-            let flawed = part.objects().find_map(|(object, file)| {
+            let stock = self.stock(node)?;
+            let reason = part.objects().find_map(|(object, file)| {
                 let flaw = stock.flaw(&object, file)?;
                 Some(format!("the object {} {flaw}", series.path(node, Folder::Files, &object)))
             });
-            match flawed {
-                Some(reason) => unusable.push((node, reason)),
+            match reason {
+                Some(reason) => {
+                    unusable.push((node, reason));
+                    flawed.push(part);
+                }
                 None => parts.push(part),
             }
         }
-        Ok(Backup { time, choice: rules::choose(&parts), parts, unusable })
+        Ok(Backup { time, choice: rules::choose(&parts), parts, unusable, flawed, tables: None })
     }
 
-    /// The newest complete backup. Backups are skipped if `counts` returns `false` for their time.
+    fn stock(&mut self, node: NodeId) -> Result<&Stock, BackupError> {
+        Ok(match self.stocks.entry(node) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let objects = self.series.list(node, Folder::Files)?;
+                new.insert(Stock { objects, marked: self.listing.0[&node].marked.clone() })
+            }
+        })
+    }
+
+    /// Whether nothing has changed that could complete a backup.
+    fn is_still_short(&mut self, time: BackupTime, short: &Short) -> Result<bool, BackupError> {
+        let folders = self.listing.0.iter().filter(|(_, it)| it.times.contains(&time));
+        let nodes = folders.map(|(node, _)| node);
+        let Some(parts) = short.get(&time).filter(|parts| parts.keys().eq(nodes)) else {
+            return Ok(false);
+        };
+        for (node, file) in parts {
+            if let Some(file) = file
+                && self.stock(*node)?.flaw(&file.object(time), file).is_none()
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// The newest complete backup. Backups are skipped if `counts` returns `false` for their time. `short` spares later surveys
+    /// from reading the same manifests again.
     pub(crate) fn newest_complete(
         &mut self,
         counts: impl Fn(BackupTime) -> bool,
+        short: &mut Short,
     ) -> Result<Option<Backup>, BackupError> {
         for time in self.listing.times().into_iter().rev().filter(|time| counts(*time)) {
+            if self.is_still_short(time, short)? {
+                continue;
+            }
             let backup = self.backup(time)?;
             if backup.is_complete() {
+                short.retain(|other, _| *other > time);
                 return Ok(Some(backup));
             }
+            // A part with an unreadable manifest is not noted, so it is tried again.
+            let noted = backup.parts.iter().chain(&backup.flawed).map(|part| {
+                let stock = &self.stocks[&part.node];
+                let bad = part.objects().find(|(object, file)| stock.flaw(object, file).is_some());
+                (part.node, bad.map(|(_, file)| file.clone()))
+            });
+            short.insert(time, noted.collect());
         }
         Ok(None)
     }
@@ -177,7 +230,15 @@ impl<'a> Survey<'a> {
 pub(crate) fn outline(series: &Series) -> Result<Inventory, BackupError> {
     let unexamined = |time| {
         let choice = Choice { nodes: Vec::new(), shortage: Some("it was not examined".to_owned()) };
-        Backup { time, parts: Vec::new(), unusable: Vec::new(), choice }.listed()
+        Backup {
+            time,
+            parts: Vec::new(),
+            unusable: Vec::new(),
+            choice,
+            flawed: Vec::new(),
+            tables: None,
+        }
+        .listed()
     };
     let backups = Listing::of(series)?.times().into_iter().map(unexamined).collect();
     Ok(Inventory { series: series.name().to_owned(), backups, ..Inventory::default() })

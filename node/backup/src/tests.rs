@@ -4,6 +4,7 @@ mod bucket;
 mod outages;
 mod runs;
 mod shards;
+mod upkeep;
 mod world;
 
 use quoit_ring::NodeId;
@@ -79,7 +80,7 @@ fn a_damaged_file_does_not_count_until_it_is_uploaded_again() {
 }
 
 #[test]
-fn a_restore_leaves_out_a_damaged_part_and_refuses_too_many() {
+fn a_download_takes_damaged_parts_without_counting_them_and_refuses_too_few() {
     let world = backed_up();
     let restore = || {
         let (series, wanted) = (world.series(), Wanted { time: None, allows_missing: false });
@@ -90,15 +91,21 @@ fn a_restore_leaves_out_a_damaged_part_and_refuses_too_many() {
     world.bucket.damage(&files[0]);
     assert_eq!(restore().expect("two parts are enough").backup.listed().nodes, [2, 3].map(NodeId));
     world.bucket.remove(&files[1]);
-    let text = restore().expect_err("one part is too few").to_string();
+    let got = restore().expect("the restore judges each key");
+    assert!(got.folders.len() == 3 && got.backup.listed().shortage.is_some());
+    let text = format!("{:?}", got.backup.unusable);
     assert!(text.contains(&format!("{} is missing", files[1])), "{text}");
     assert!(text.contains(&format!("{} is damaged", files[0])), "{text}");
+    world.bucket.paths("/manifests/")[..2].iter().for_each(|path| world.bucket.damage(path));
+    assert!(restore().is_err_and(|error| error.to_string().contains("is not complete")));
 }
 
 #[test]
 fn no_file_is_deleted_while_a_manifest_is_unreadable() {
     let mut world = backed_up();
     world.bucket.damage(&world.bucket.paths("/n1/manifests/")[0]);
+    let now = world.now;
+    world.node(N1).restart(now);
     world.compact(N1);
     world.back_up();
     assert_eq!(world.bucket.paths("/n1/files/1-").len(), 1);
@@ -154,7 +161,8 @@ fn a_file_that_is_damaged_on_the_node_is_not_uploaded() {
     std::fs::write(world.node(N1).first_file(), "rotten").expect("written");
     world.work_until_idle();
     assert_eq!(world.bucket.paths("/n1/files/1-"), Vec::<String>::new());
-    assert_eq!(world.bucket.paths("/manifests/").len(), 2);
+    let listed = crate::inventory(&world.series()).expect("no faults").backups;
+    assert_eq!(listed[0].nodes, [2, 3].map(NodeId), "its part does not count");
 }
 
 #[test]

@@ -190,8 +190,7 @@ impl Uploader<'_> {
         }
         let uploaded = match self.agent.upload(step, &mut meter) {
             Err(BackupError::Abandoned) => return Ok(()),
-            Err(error @ (BackupError::Snapshot(_) | BackupError::Io { .. })) => {
-                let problem = format!("a part is given up: {}", with_sources(&error));
+            Err(BackupError::Snapshot(problem)) => {
                 note(&mut shared.state(), Some(problem), |state| &mut state.part_problem);
                 Ok(())
             }

@@ -36,6 +36,7 @@ pub(super) struct MemoryBucket(Arc<Mutex<Inner>>);
 struct Inner {
     objects: BTreeMap<String, Vec<u8>>,
     uploads: Vec<String>,
+    reads: usize,
     delayed: Vec<Change>,
     /// The faults of the requests with a method and a text in their paths.
     script: Vec<(&'static str, &'static str, Fault)>,
@@ -64,6 +65,10 @@ impl MemoryBucket {
 
     pub(super) fn uploads(&self, text: &str) -> usize {
         self.lock().uploads.iter().filter(|path| path.contains(text)).count()
+    }
+
+    pub(super) fn reads(&self) -> usize {
+        self.lock().reads
     }
 
     /// Flips a bit.
@@ -167,6 +172,7 @@ impl Bucket for MemoryBucket {
     }
 
     fn get(&self, path: &str, sink: Sink<'_>) -> Result<(), BackupError> {
+        self.lock().reads += 1;
         let fault = self.lock().fault("GET", path);
         let is_cut = fault == Some(Fault::Cut);
         outcome(fault.filter(|_| !is_cut))?;

@@ -182,6 +182,9 @@ fn backups_across_a_split_upload_each_file_once_and_delete_only_what_has_expired
     }
     assert_eq!(restored(&world, before.time), rows(1));
     assert_eq!(restored(&world, after.time), rows(2));
+    world.bucket.paths(".manifest.json-").iter().for_each(|path| world.bucket.damage(path));
+    assert_eq!(restored(&world, before.time), rows(1), "the part's manifest stands in");
+    assert_eq!(restored(&world, after.time), rows(2));
 
     world.now.0 += 2 * KEEP_SECONDS;
     node.write(3);

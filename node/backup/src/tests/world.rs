@@ -61,6 +61,8 @@ pub(super) struct Node {
     files: Vec<(PartFile, PathBuf)>,
     last_file: u64,
     pending: RefCell<BTreeMap<BackupTime, (Part, PathBuf)>>,
+    /// The files that uploads have found damaged.
+    pub(super) reported: RefCell<BTreeSet<String>>,
     timetable: Timetable,
     agent: Option<Agent>,
 }
@@ -77,6 +79,7 @@ impl Node {
             files: Vec::new(),
             last_file: 0,
             pending: RefCell::default(),
+            reported: RefCell::default(),
             timetable: Timetable::new(now),
             agent: None,
         }
@@ -113,6 +116,10 @@ impl Spool for Node {
     fn discard(&self, time: BackupTime) -> Result<(), BackupError> {
         self.pending.borrow_mut().remove(&time);
         Ok(())
+    }
+
+    fn report_damage(&self, file: &PartFile) {
+        self.reported.borrow_mut().insert(file.name.clone());
     }
 
     fn hold(&self) -> Result<Held, BackupError> {
