@@ -1,17 +1,20 @@
 //! `quoit restore`: writes the contents of a snapshot into a cluster: the same one or another one, of any size. A backup in
 //! a bucket is downloaded first, and is then a snapshot like any other.
 //!
-//! The folders of all nodes (or enough of them) are verified file by file. Then they are read side by side and merged
+//! The folders of all nodes (or enough of them) are verified file by file. Then all that is intact is read side by side and merged
 //! key by key, as replicas merge. The results are written through the client library, as new writes: with their old
 //! dots, they would lose against everything that has replaced or deleted them since.
 //!
 //! Of feeds and indexes, only the definitions are restored. The new writes make new events and entries. Of transactions, only the values
 //! of the committed ones are.
 
+mod clock;
+mod coverage;
 mod download;
 mod exact;
 mod expiry;
 mod folders;
+mod lifecycle;
 mod merge;
 mod objects;
 mod report;
@@ -39,13 +42,14 @@ use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
 
 use crate::backup::bucket::blocking;
+use clock::Clock;
 use download::DownloadOptions;
 use expiry::Expiries;
 use folders::Folders;
 use merge::{Merge, MergeCounts, MergeError, Row, Source};
 use objects::Buckets;
 use report::Report;
-use write::{Target, Writer, now};
+use write::{Target, Writer};
 
 /// Maximum number of rows that the merge passes on together.
 const BATCH_ROWS_MAX: usize = 128;
@@ -74,7 +78,7 @@ pub struct RestoreArguments {
     /// Also delete keys that are not in the snapshot, if they were written before the restore began.
     #[arg(long)]
     exact: bool,
-    /// Restore although folders are missing, and with them perhaps acknowledged writes or parts of transactions.
+    /// Restore although too many copies are missing or damaged, and with them perhaps acknowledged writes or parts of transactions.
     #[arg(long)]
     allow_missing: bool,
     /// Also restore roles, access tokens and revocations, as far as the cluster has no others for the same clients.
@@ -113,28 +117,35 @@ async fn execute(
     let scratch = tempfile::tempdir_in(parent)
         .map_err(|error| CommandError::NotDone(format!("no temporary directory: {error}")))?;
     remove_when_interrupted(scratch.path());
-    let (mut folders, client) = open(arguments, options, scratch.path()).await?;
+    let (mut folders, client, clock) = open(arguments, options, scratch.path()).await?;
     let mut tables = selected_tables(&folders.record, arguments.table.as_deref())?;
     folders.only = tables.first().filter(|_| arguments.table.is_some()).cloned();
     if tables.iter().any(|table| table.has_transactions() || table.names_data()) {
         folders.keep_one_hold(arguments.allow_missing)?;
         tables = selected_tables(&folders.record, arguments.table.as_deref())?;
+        folders.only = folders.only.and(tables.first().cloned());
     }
     if arguments.untracked {
         tables.iter_mut().for_each(|table| table.tracking = None);
     }
-    folders.verify()?;
-    let sources = folders.read()?;
-    folders.check_enough(&sources, arguments.allow_missing)?;
+    folders.verify();
+    let sources = folders.read(&scratch.path().join("intact"))?;
+    let at_risk = folders.check_enough(&sources, arguments.allow_missing)?;
     let mut report = Report::new(&folders, tables, arguments.into.as_deref());
+    report.at_risk = at_risk;
+    let is_download = arguments.download.destination(&arguments.folders)?.is_some();
+    let fails_test = folders.damaged_files() > 0 && !is_download && !arguments.allow_missing;
     let made = folders.made();
     let expiries = Expiries::new(made, report.tables.iter().map(|table| (table, table)));
     let contents =
-        Contents { sources: sources.into(), record: folders.record.into(), made, expiries };
+        Contents { sources: sources.into(), record: folders.record.into(), made, expiries, clock };
     let Some(client) = client else {
         report.is_dry = true;
         count(&contents, &mut report)?;
-        return report.show(Ok(()), output);
+        report.show(Ok(()), output)?;
+        // A dry run is the only test of copied folders. A bucket has `quoit backup verify`.
+        let text = "files of the snapshot are damaged: a restore works with the other copies, but replace these files";
+        return if fails_test { Err(CommandError::BadInput(text.to_owned())) } else { Ok(()) };
     };
     let timeout = options.timeout().unwrap_or(KEY_TIMEOUT);
     let mut restored = restore(&client, &contents, arguments, timeout, &mut report).await;
@@ -154,7 +165,7 @@ async fn open(
     arguments: &RestoreArguments,
     options: &ConnectionOptions,
     scratch: &Path,
-) -> Result<(Folders, Option<Client>), CommandError> {
+) -> Result<(Folders, Option<Client>, Clock), CommandError> {
     let connect = async || match arguments.dry_run {
         true => Ok(None),
         false => options.connect_with(Throttling::Exempt).await.map(Some),
@@ -162,14 +173,21 @@ async fn open(
     let Some(destination) = arguments.download.destination(&arguments.folders)? else {
         let folders = Folders::open(&arguments.folders)?;
         selected_tables(&folders.record, arguments.table.as_deref())?;
-        return Ok((folders, connect().await?));
+        let client = connect().await?;
+        let clock = Clock::of(client.as_ref());
+        return Ok((folders, client, clock));
     };
     let client = connect().await?;
+    let clock = Clock::of(client.as_ref());
     let (download, directory) = (arguments.download.clone(), scratch.to_owned());
     let allows_missing = arguments.allow_missing;
-    let paths = blocking(move || download.download(&destination, allows_missing, &directory)).await;
+    let table = arguments.table.clone();
+    let paths = blocking(move || {
+        download.download(&destination, allows_missing, table.as_deref(), &directory)
+    })
+    .await;
     let paths = paths.map_err(|error| error.advised("nothing was restored"))?;
-    Ok((Folders::open(&paths)?, client))
+    Ok((Folders::open(&paths)?, client, clock))
 }
 
 /// The opened folders. Clones share them.
@@ -180,6 +198,7 @@ struct Contents {
     /// When the snapshot was made.
     made: HybridTime,
     expiries: Expiries,
+    clock: Clock,
 }
 
 /// The tables to restore: all of the snapshot, or the one with this name.
@@ -202,7 +221,7 @@ fn count(contents: &Contents, report: &mut Report) -> Result<(), CommandError> {
     let wanted: BTreeSet<TableId> = report.tables.iter().map(|table| table.id).collect();
     let (mut bytes, mut keys) = (0, 0);
     while let Some(row) =
-        merge.next(now(), &|table| wanted.contains(&table)).map_err(merge_failed)?
+        merge.next(contents.clock.now(), &|table| wanted.contains(&table)).map_err(merge_failed)?
     {
         bytes += row.bytes() as u64;
         keys += 1;
@@ -227,10 +246,13 @@ async fn restore(
     report: &mut Report,
 ) -> Result<(), CommandError> {
     let began = match arguments.exact {
-        true => Some(Beginning { of_nodes: exact::beginning(client).await?, of_host: now() }),
+        true => Some(Beginning {
+            of_nodes: exact::beginning(client).await?,
+            of_clock: contents.clock.now(),
+        }),
         false => None,
     };
-    let targets = open_targets(client, (contents, &report.tables), arguments, timeout).await?;
+    let targets = open_targets(client, contents, arguments, timeout, report).await?;
     let tables =
         report.tables.iter().map(|was| (was, targets[&was.id].restoration.table().definition()));
     let expiries = Expiries::new(contents.made, tables);
@@ -271,31 +293,24 @@ async fn restore(
     if let Some(began) = began {
         delete_others(client, contents, &cleared_last, began, report).await?;
     }
-    for volumes in targets.values().filter_map(|target| target.volumes.as_ref()) {
-        // A volume would show older data in place of a lost piece.
-        if report.counts.lost > 0 && !arguments.allow_missing {
-            return Err(CommandError::NotDone("no volume is restored, because the folders lack values: --allow-missing restores them with gaps".to_owned()));
-        }
-        volumes.finish().await.map_err(quoit_nbd::failure)?;
-    }
-    // A further index could refuse the missing values when the restore is repeated.
-    if report.refusals.count == 0 {
-        complete_definitions(client, &report.tables, &targets).await?;
-    }
-    Ok(())
+    let published = volumes::publish(contents, &targets, arguments.allow_missing, report).await;
+    published.and(complete_definitions(client, report, &targets).await)
 }
 
 /// Gives each target the feed and the indexes of its old table, as far as it lacks them, and waits until they are active.
 async fn complete_definitions(
     client: &Client,
-    old_tables: &[Table],
+    report: &Report,
     targets: &BTreeMap<TableId, Target>,
 ) -> Result<(), CommandError> {
     let mut names = Vec::new();
-    for was in old_tables.iter().filter(|was| was.is_tracked()) {
-        let name = targets[&was.id].restoration.table().name();
-        Definitions::of(was).complete(client, name).await?;
-        names.push(name);
+    for was in report.tables.iter().filter(|was| was.is_tracked()) {
+        let table = targets[&was.id].restoration.table();
+        // A further index could refuse the missing values when the restore is repeated.
+        if !report.refusals.tables.contains(&table.definition().id) {
+            Definitions::of(was).complete(client, table.name()).await?;
+            names.push(table.name());
+        }
     }
     if !names.is_empty() {
         Definitions::wait(client, &names).await;
@@ -304,21 +319,30 @@ async fn complete_definitions(
 }
 
 /// Opens or creates the table into which each of the old tables is restored.
+/// A table of volumes whose catalog is lost leaves the report's tables.
 async fn open_targets(
     client: &Client,
-    (contents, old_tables): (&Contents, &[Table]),
+    contents: &Contents,
     arguments: &RestoreArguments,
     timeout: Duration,
+    report: &mut Report,
 ) -> Result<BTreeMap<TableId, Target>, CommandError> {
     // All tables are checked first, so that a refusal leaves no new table behind.
     let mut found = Vec::new();
-    for was in old_tables {
+    for was in &report.tables {
         let name = arguments
             .into
             .as_deref()
             .unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
-        if was.has_volumes && name != was.name {
-            quoit_nbd::check_free(client, name, name).await?;
+        if was.has_volumes {
+            let Ok(images) = volumes::images(contents, was, name).await else {
+                report.unpublished.push(format!("no volume of {name} is restored, because their catalog is damaged in every folder"));
+                continue;
+            };
+            if name != was.name {
+                quoit_nbd::check_free(client, name, name).await?;
+            }
+            volumes::check_names(client, &images, name).await?;
         }
         found.push((was, name, tables::find(client, name, was).await?));
     }
@@ -329,13 +353,16 @@ async fn open_targets(
             Some(table) => table,
             None => tables::with_quota(tables::create(client, name, was).await?, was).await,
         };
-        let restoration = Restoration::new(table.with_timeout(timeout).idempotent(true));
+        report.warnings.extend(lifecycle::warning(was, table.definition()));
+        let table = table.with_timeout(timeout).idempotent(true);
+        let restoration = Restoration::new(table, contents.clock.lead_ms);
         let bucket = Bucket::try_from(restoration.table().clone()).ok();
         let buckets = bucket.map(|bucket| Buckets::new(contents, was, bucket, &client.limits()));
         let volumes =
             volumes::begin(client, contents, (was, restoration.table()), arguments.exact).await?;
         targets.insert(was.id, Target { restoration, is_new, buckets, volumes });
     }
+    report.tables.retain(|was| targets.contains_key(&was.id));
     Ok(targets)
 }
 
@@ -347,7 +374,7 @@ fn send_rows(
 ) -> Result<MergeCounts, MergeError> {
     let mut merge = Merge::new(&contents.sources, &contents.record, &contents.expiries);
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    while let Some(row) = merge.next(now(), &|table| wanted.contains(&table))? {
+    while let Some(row) = merge.next(contents.clock.now(), &|table| wanted.contains(&table))? {
         bytes += row.bytes();
         batch.push(row);
         if batch.len() >= BATCH_ROWS_MAX || bytes >= BATCH_BYTES_MAX {
@@ -367,8 +394,8 @@ fn send_rows(
 struct Beginning {
     /// The hybrid time of the nodes, with which the times of values are compared.
     of_nodes: HybridTime,
-    /// This host's clock, by which the values in the snapshot expire.
-    of_host: HybridTime,
+    /// The time by which the values in the snapshot expire.
+    of_clock: HybridTime,
 }
 
 /// Deletes the keys that are not in the snapshot, for `--exact`.
@@ -381,14 +408,21 @@ async fn delete_others(
 ) -> Result<(), CommandError> {
     for &(id, target) in targets.iter().filter(|(_, target)| !target.is_new) {
         let table = contents.record.table_by_id(*id).expect("targets are of the record's tables");
+        let is_at_risk = report.at_risk.contains(&table.name);
         let mut is_wanted = |key: &Key| {
+            // The cluster may have the last copy of a key that the folders lack.
+            if is_at_risk
+                && !coverage::has_all_copies(&contents.sources, &contents.record, table, key)
+            {
+                return Ok(true);
+            }
             merge::is_live(
                 &contents.sources,
                 &contents.record,
                 table,
                 key,
                 &contents.expiries,
-                began.of_host,
+                began.of_clock,
             )
             .map_err(merge_failed)
         };

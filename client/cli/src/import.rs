@@ -108,9 +108,11 @@ pub(crate) async fn run(
         .idempotent(true);
 
     let mut progress = Progress::new("import", total_bytes);
-    let restoration = Restoration::new(table);
+    let lead_ms = Restoration::clock_lead_ms(client);
+    let restoration = Restoration::new(table, lead_ms);
     let mut writer =
         Writer::new(restoration.clone(), arguments.in_flight.into(), arguments.on_error);
+    writer.lead_ms = lead_ms;
     writer.prints_notes = !output.is_json();
     let mut result = plan.run(&mut writer, &mut progress).await;
     let seconds = progress.seconds();

@@ -35,9 +35,9 @@ pub struct StoredValue {
 }
 
 impl StoredValue {
-    /// Whether the value has expired, by the clock of this machine.
-    pub fn has_expired(&self) -> bool {
-        matches!(self.expiry, Expiry::AtMs(at_ms) if at_ms <= now_ms())
+    /// Whether the value has expired, by the clock of the nodes. That of this machine is `lead_ms` ahead.
+    pub(crate) fn has_expired(&self, lead_ms: u64) -> bool {
+        matches!(self.expiry, Expiry::AtMs(at_ms) if at_ms <= now_ms().saturating_sub(lead_ms))
     }
 }
 
@@ -56,6 +56,8 @@ struct KnownNodes {
     are_older: AtomicBool,
     /// Whether the expiry of a value is not exactly what it should be.
     is_inexact: AtomicBool,
+    /// How far the clock of this machine is ahead of the nodes.
+    lead_ms: u64,
 }
 
 /// The table that is written to: one in a cluster or, in tests, one in memory.
@@ -108,9 +110,15 @@ impl Target for Table {
 }
 
 impl Restoration {
-    /// Creates a restoration into this table, with the levels and other settings of the handle.
-    pub fn new(table: Table) -> Self {
-        Self { table, nodes: Arc::default() }
+    /// How far the clock of this machine is ahead of the nodes. The client must just have connected.
+    pub fn clock_lead_ms(client: &quoit_client::Client) -> u64 {
+        now_ms().saturating_sub(client.time_of_record().wall().0)
+    }
+
+    /// Creates a restoration into this table, with the levels and other settings of the handle. Values expire by the clock of the
+    /// nodes, which is `lead_ms` behind that of this machine.
+    pub fn new(table: Table, lead_ms: u64) -> Self {
+        Self { table, nodes: Arc::new(KnownNodes { lead_ms, ..KnownNodes::default() }) }
     }
 
     /// The table.
@@ -150,7 +158,7 @@ impl KnownNodes {
         mut reads_first: bool,
     ) -> Result<bool, WriteError> {
         let values: Vec<StoredValue> =
-            values.iter().filter(|value| !value.has_expired()).cloned().collect();
+            values.iter().filter(|value| !value.has_expired(self.lead_ms)).cloned().collect();
         if values.is_empty() {
             return Ok(false);
         }

@@ -2,6 +2,7 @@
 //! bucket applies them once a day, with [`apply`].
 
 mod rules;
+pub mod suspension;
 
 use std::future::ready;
 

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
+use quoit_admin::stored_name;
 use quoit_backup::{Wanted, download, find, has_come, name_of};
 use quoit_cli::{CommandError, Progress, bytes_text, note};
 use quoit_ring::backup::Destination;
 
+use super::coverage::tables_for;
 use crate::backup::Which;
 use crate::backup::bucket::{BucketOptions, failure, parse_destination, patient};
 use crate::backup::latest::{host_time, note_future};
@@ -44,18 +46,19 @@ impl DownloadOptions {
         }
     }
 
-    /// Downloads the backup into `directory`, and returns the folders of its parts. Blocks.
+    /// Downloads the backup, or what `table` needs of it, into `directory`, and returns the folders of its parts. Blocks.
     pub(super) fn download(
         &self,
         destination: &Destination,
         allows_missing: bool,
+        table: Option<&str>,
         directory: &Path,
     ) -> Result<Vec<PathBuf>, CommandError> {
         let time = if let Some(Which::At(time)) = self.backup { Some(time) } else { None };
         let (series, wanted) =
             (patient(self.bucket.one_series(destination)?), Wanted { time, allows_missing });
         let now = host_time();
-        let (backup, later) = find(&series, wanted, now).map_err(failure)?;
+        let (mut backup, later) = find(&series, wanted, now).map_err(failure)?;
         let skipped = if time.is_none() { later } else { Vec::new() };
         note_future(skipped.iter().copied(), now);
         let listed = backup.listed();
@@ -65,8 +68,14 @@ impl DownloadOptions {
                 name_of(*last)
             ));
         }
-        check_space(directory, listed.bytes)?;
-        let progress = Mutex::new((Progress::new("download", Some(listed.bytes)), 0));
+        match table {
+            Some(name) => backup.keep_tables(|record| {
+                record.table(&stored_name(name)).map_or_else(Vec::new, |it| tables_for(record, it))
+            }),
+            None => check_space(directory, listed.bytes)?,
+        }
+        let total = (table.is_none() && listed.unusable.is_empty()).then_some(listed.bytes);
+        let progress = Mutex::new((Progress::new("download", total), 0));
         let lock = || progress.lock().unwrap_or_else(PoisonError::into_inner);
         let downloaded = download(&series, backup, wanted, &directory.join("parts"), &|bytes| {
             let (progress, total) = &mut *lock();
@@ -77,10 +86,17 @@ impl DownloadOptions {
         let downloaded = downloaded.map_err(failure)?;
         let listed = downloaded.backup.listed();
         for (node, why) in &listed.unusable {
-            note(&format!("the part of {node} is left out: {why}"));
+            note(&format!("the part of {node} is not intact: {why}"));
         }
         if let Some(why) = &listed.shortage {
-            note(&format!("the backup {} is not complete: {why}", name_of(listed.time)));
+            let name = name_of(listed.time);
+            note(&if listed.unusable.is_empty() {
+                format!("the backup {name} is not complete: {why}")
+            } else {
+                format!(
+                    "the backup {name} is not complete without these parts: the restore uses what is intact in them"
+                )
+            });
         }
         Ok(downloaded.folders)
     }

@@ -1,20 +1,24 @@
-//! The folders of a snapshot. Checks that they belong together, are intact, and contain all acknowledged writes.
+//! The folders of a snapshot. Checks that they belong together, and that what is intact in them has all acknowledged writes.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use quoit_admin::{list_text, parts_by_hold, shortages_of_parts};
 use quoit_cli::{CommandError, Progress, Shortage, note};
 use quoit_client::{NodeId, with_sources};
-use quoit_ring::{ClusterRecord, HybridTime, Table, WallTime};
-use quoit_storage_files::snapshot::{ManifestError, Snapshot};
+use quoit_ring::{ClusterRecord, HybridTime, Table, TableId, WallTime};
+use quoit_storage::engine::Scope;
+use quoit_storage_files::snapshot::{FileDamage, ManifestError, Snapshot};
 use quoit_storage_files::tables::TablesOptions;
+use rustix::process::{Resource, getrlimit};
 
 use super::merge::Source;
-use super::search;
+use super::{coverage, search};
 
 /// Size of the block caches of all folders together, in bytes.
 const BLOCK_CACHE_BYTES: u64 = 64 << 20;
+/// Maximum number of open files for each folder, however many the system allows.
+const OPEN_FILES_MAX: u64 = 4_096;
 /// Time between the parts of a snapshot, in milliseconds, from which a restore doubts that parts without an id belong
 /// together. All nodes begin their parts at once, and have this long to say so.
 const APART_MS: u64 = 5_000;
@@ -26,6 +30,10 @@ pub(super) struct Folders {
     pub(super) record: ClusterRecord,
     /// The only table that is restored, if the command names one.
     pub(super) only: Option<Table>,
+    /// The files that the verification has found damaged or missing.
+    damaged: Vec<FileDamage>,
+    /// Number of folders that are left out, because their manifests cannot be read.
+    unreadable: usize,
 }
 
 impl Folders {
@@ -39,14 +47,10 @@ impl Folders {
     pub(super) fn open(paths: &[PathBuf]) -> Result<Self, CommandError> {
         let wrong = |text: String| CommandError::BadInput(format!("{text}; nothing was restored"));
         let mut snapshots = BTreeMap::<NodeId, Snapshot>::new();
-        for path in &search::snapshot_folders(paths).map_err(wrong)? {
-            let snapshot = Snapshot::open(path).map_err(|error| {
-                let text = with_sources(&error);
-                match error {
-                    ManifestError::Io { .. } => CommandError::NotDone(text),
-                    _ => wrong(text),
-                }
-            })?;
+        let (opened, unreadable) =
+            read_manifests(&search::snapshot_folders(paths).map_err(wrong)?)?;
+        for snapshot in opened {
+            let path = snapshot.folder.clone();
             let node = snapshot.manifest.node().expect("a manifest was checked");
             if let Some((other, first)) = snapshots.first_key_value() {
                 let (one, two) = (&first.manifest, &snapshot.manifest);
@@ -80,7 +84,13 @@ impl Folders {
         let Some(record) = records.max_by_key(|record| record.epoch).cloned() else {
             return Err(wrong("no folder was named".to_owned()));
         };
-        Ok(Self { snapshots: snapshots.into_iter().collect(), record, only: None })
+        Ok(Self {
+            snapshots: snapshots.into_iter().collect(),
+            record,
+            only: None,
+            damaged: Vec::new(),
+            unreadable,
+        })
     }
 
     /// Leaves out the parts that were not made under the same hold as the others. Fails if the rest is not enough. With
@@ -154,49 +164,49 @@ impl Folders {
         })
     }
 
-    /// Reads every file and compares it with its checksum.
-    pub(super) fn verify(&self) -> Result<(), CommandError> {
-        let mut progress = Progress::new("verify", Some(self.size().1));
-        let (mut done, mut files) = (0, 0);
-        let (mut damaged, mut of) = (Vec::new(), BTreeSet::new());
-        for (node, snapshot) in &self.snapshots {
-            let found = snapshot.verify(&mut |bytes| {
-                done += bytes;
-                progress.set(done, files);
-            });
-            files += snapshot.manifest.files.len() as u64;
-            if !found.is_empty() {
-                of.insert(*node);
-            }
-            damaged.extend(found);
-        }
-        progress.finish();
-        damaged.iter().for_each(|damage| note(&format!("damaged: {damage}")));
-        if damaged.is_empty() {
-            return Ok(());
-        }
-        let of: Vec<String> = of.iter().map(ToString::to_string).collect();
-        Err(CommandError::BadInput(format!(
-            "{} of the snapshot {} damaged, and nothing was restored: use another copy of the folder \
-             of {}, or leave it out; `quoit restore` checks whether the other folders are sufficient",
-            if damaged.len() == 1 {
-                "a file".to_owned()
-            } else {
-                format!("{} files", damaged.len())
-            },
-            if damaged.len() == 1 { "is" } else { "are" },
-            of.join(" and of ")
-        )))
+    /// The number of files that are damaged or missing.
+    pub(super) fn damaged_files(&self) -> u64 {
+        (self.damaged.len() + self.unreadable) as u64
     }
 
-    /// Opens the tables in the folders.
-    pub(super) fn read(&self) -> Result<Vec<Source>, CommandError> {
+    /// The stored tables that are read; `None` for all.
+    fn stored_tables(&self) -> Option<Vec<TableId>> {
+        self.only.as_ref().map(|table| coverage::tables_for(&self.record, table))
+    }
+
+    /// Reads every file that is needed, compares it with its checksum, and names the damaged ones.
+    pub(super) fn verify(&mut self) {
+        if let Some(tables) = self.stored_tables() {
+            self.snapshots.iter_mut().for_each(|(_, it)| it.narrow(Scope::Tables(&tables)));
+        }
+        let mut progress = Progress::new("verify", Some(self.size().1));
+        let (mut done, mut files) = (0, 0);
+        for (_, snapshot) in &self.snapshots {
+            self.damaged.extend(snapshot.verify(&mut |bytes| {
+                done += bytes;
+                progress.set(done, files);
+            }));
+            files += snapshot.manifest.files.len() as u64;
+        }
+        progress.finish();
+        self.damaged.iter().for_each(|damage| note(&format!("damaged: {damage}")));
+    }
+
+    /// Opens the tables in the verified folders. `scratch` gets the intact blocks of damaged files.
+    pub(super) fn read(&self, scratch: &Path) -> Result<Vec<Source>, CommandError> {
+        let count = self.snapshots.len().max(1);
+        // The other half is for connections, and for files that are open during one read.
+        let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 2;
         let options = TablesOptions {
-            block_cache_bytes: BLOCK_CACHE_BYTES / self.snapshots.len().max(1) as u64,
+            block_cache_bytes: BLOCK_CACHE_BYTES / count as u64,
+            open_files_max: (descriptors / count as u64).min(OPEN_FILES_MAX) as usize,
             ..TablesOptions::default()
         };
+        let tables = self.stored_tables();
+        let scope = tables.as_deref().map_or(Scope::All, Scope::Tables);
         let source = |(node, snapshot): &(NodeId, Snapshot)| {
-            let frozen = snapshot.read(&options);
+            let frozen =
+                snapshot.salvage(&options, scope, &self.damaged, &scratch.join(node.to_string()));
             let frozen = frozen.map_err(|error| CommandError::BadInput(with_sources(&error)))?;
             Ok(Source { node: *node, record: snapshot.manifest.record.clone(), frozen })
         };
@@ -204,31 +214,57 @@ impl Folders {
     }
 
     /// Fails if acknowledged writes may be missing from the folders, and says which folders to add. With
-    /// `allow_missing`, only prints this.
+    /// `allow_missing`, only prints this, and returns the names of these tables.
     pub(super) fn check_enough(
         &self,
         sources: &[Source],
         allow_missing: bool,
-    ) -> Result<(), CommandError> {
-        let records = self.snapshots.iter().map(|(node, it)| (*node, &it.manifest.record));
-        let mut short = shortages_of_parts(records.collect(), |node, vnode, placement| {
-            sources.iter().any(|it| it.node == node && it.frozen.is_trusted(vnode, placement))
-        });
+    ) -> Result<Vec<String>, CommandError> {
+        let mut short = coverage::shortages(sources, &self.record);
         short.retain(|shortage| self.matters(shortage));
         if short.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let text = short.iter().map(describe).collect::<Vec<_>>().join("; ");
         let split = if self.record.has_decisions() { " and parts of transactions" } else { "" };
         if allow_missing {
-            note(&format!("acknowledged writes{split} may be missing: {text}"));
-            return Ok(());
+            note(&format!(
+                "acknowledged writes{split} may be missing, so outdated or deleted values may come back: {text}"
+            ));
+            return Ok(short.into_iter().map(|it| it.table).collect());
         }
         Err(CommandError::BadInput(format!(
-            "the folders may lack acknowledged writes{split}, and nothing was restored: {text}; name the \
-             folders of these nodes as well, or restore what there is with --allow-missing"
+            "the folders may lack acknowledged writes{split}, and nothing was restored: {text}; name intact \
+             folders of these nodes, restore other tables with --table, or restore what there is with --allow-missing"
         )))
     }
+}
+
+/// Opens the folders. Those with a lost manifest are left out and counted, unless no other is left.
+fn read_manifests(paths: &[PathBuf]) -> Result<(Vec<Snapshot>, usize), CommandError> {
+    let results: Vec<_> = paths.iter().map(|path| Snapshot::open(path)).collect();
+    let has_any = results.iter().any(Result::is_ok);
+    let mut snapshots = Vec::new();
+    for result in results {
+        match result {
+            Ok(snapshot) => snapshots.push(snapshot),
+            Err(
+                error @ (ManifestError::Damaged { .. }
+                | ManifestError::Absent(_)
+                | ManifestError::Io { .. }),
+            ) if has_any => {
+                note(&format!("a folder is left out: {}", with_sources(&error)));
+            }
+            Err(error @ ManifestError::Io { .. }) => {
+                return Err(CommandError::NotDone(with_sources(&error)));
+            }
+            Err(error) => {
+                return Err(CommandError::BadInput(format!("{error}; nothing was restored")));
+            }
+        }
+    }
+    let unreadable = paths.len() - snapshots.len();
+    Ok((snapshots, unreadable))
 }
 
 /// Refuses parts of different snapshots that have the same name. Parts of older programs have no id, and the clocks of

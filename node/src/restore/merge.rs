@@ -4,14 +4,15 @@
 //! holds writes as a fallback. All streams are read side by side. The sibling sets that are found under the same key
 //! are merged as replicas merge them: a value goes if another replica has seen it replaced or deleted, and concurrent
 //! values stay. A primary without the key counts too: it knows that all writes of this key up to its floor are gone.
+//! That does not hold where damage has left a gap in its folder.
 //!
 //! If the latest state of a key has an intent, its decision is looked up in all folders. So the memory does not grow with the number
 //! of transactions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use quoit_cli::StoredValue;
+use quoit_cli::{StoredValue, note};
 use quoit_client::objects::ObjectInfo;
 use quoit_client::{Key, NodeId};
 use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
@@ -23,11 +24,14 @@ use quoit_storage::version::{Content, OutOfLineValue, Version};
 use quoit_storage_files::snapshot::FrozenShards;
 
 use super::expiry::Expiries;
+use super::write::key_text;
 
 /// Maximum number of rows that are read from a stream at once.
 const ROWS_MAX: usize = 256;
 /// Approximate maximum size of these rows, in bytes.
 const BYTES_MAX: usize = 1 << 20;
+/// Maximum number of lost keys that are named. All are counted.
+const NAMED_MAX: u64 = 100;
 
 /// The opened folder of one node.
 pub(super) struct Source {
@@ -48,12 +52,16 @@ pub(super) struct Row {
 }
 
 /// Counts of what the merge has found and does not restore.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct MergeCounts {
     /// Keys without a live value: deleted or expired.
     pub(super) gone: u64,
+    /// Those of these keys whose values have expired.
+    pub(super) expired: u64,
     /// Keys with a value that is damaged or missing in all folders, or that depends on such a decision. This value is not restored.
     pub(super) lost: u64,
+    /// The tables of the lost keys.
+    pub(super) lost_in: BTreeSet<TableId>,
     /// Rows that were damaged on their node before the snapshot. The rows of other nodes are used instead.
     pub(super) damaged: u64,
 }
@@ -148,16 +156,28 @@ impl<'a> Merge<'a> {
                 let expiry = self.expiries.of(id, version, &bytes, now);
                 values.extend(expiry.map(|expiry| StoredValue { bytes, expiry }));
             }
-            self.counts.lost += u64::from(is_lost);
+            let key = Key { partition: gathered.key.partition(), sort: gathered.key.sort() };
+            if is_lost {
+                self.counts.lost += 1;
+                self.counts.lost_in.insert(id);
+                if self.counts.lost <= NAMED_MAX {
+                    note(&format!(
+                        "{} of {} has a value that is damaged in every folder",
+                        key_text(table, &key),
+                        table.name
+                    ));
+                }
+            }
             if values.is_empty() {
                 self.counts.gone += u64::from(!is_lost);
+                let had_value = pairs.iter().flatten().any(|it| it.content != Content::Tombstone);
+                self.counts.expired += u64::from(had_value && !is_lost);
                 continue;
             }
-            let (partition, sort) = (gathered.key.partition(), gathered.key.sort());
             let object_bytes = table
                 .is_bucket()
                 .then(|| ObjectInfo::of_manifest(&values[0].bytes).map_or(0, |it| it.size));
-            return Ok(Some(Row { table: id, key: Key { partition, sort }, values, object_bytes }));
+            return Ok(Some(Row { table: id, key, values, object_bytes }));
         }
         Ok(None)
     }
@@ -178,6 +198,13 @@ impl<'a> Merge<'a> {
             }
         }
         Ok(Some(Gathered { key, rows }))
+    }
+}
+
+impl Gathered {
+    /// Whether the key has rows, but no intact one.
+    fn is_damaged(&self) -> bool {
+        !self.rows.is_empty() && self.rows.iter().all(|(_, row)| row.is_damaged)
     }
 }
 
@@ -207,14 +234,17 @@ fn streams(record: &ClusterRecord) -> impl Iterator<Item = Stream> {
     std::iter::once(Stream::Own).chain(others.map(Stream::StandInsFor))
 }
 
-/// The pairs of a key, with the write of a committed transaction in place of the old value. `None` if the decision of this
-/// transaction is damaged in all folders.
+/// The pairs of a key, with the write of a committed transaction in place of the old value. `None` if the key, or the decision of
+/// this transaction, is damaged in all folders.
 fn pairs(
     sources: &[Source],
     record: &ClusterRecord,
     table: &quoit_ring::Table,
     gathered: &Gathered,
 ) -> Result<Option<Vec<Version>>, MergeError> {
+    if gathered.is_damaged() {
+        return Ok(None);
+    }
     let state = known(sources, record, table, gathered).set;
     let unchanged = || Ok(Some(state.versions().to_vec()));
     let Some(intent) = state.intent().filter(|intent| intent.write.is_some()) else {
@@ -284,7 +314,7 @@ fn known(
             own |= row.is_own;
             all = all.merge(&known, policy);
         }
-        if is_primary && !own {
+        if is_primary && !own && !source.frozen.is_in_gap(&gathered.key) {
             all = all.merge(&source.frozen.absent(token, placement), policy);
         }
     }
@@ -301,14 +331,19 @@ fn bytes_of(
     if let Content::Value { bytes, .. } = &version.content {
         return Ok(version.is_intact(key.token()).then(|| bytes.clone()));
     }
-    for (of, row) in &gathered.rows {
+    for (_, row) in &gathered.rows {
         let is_it = |value: &&OutOfLineValue| {
             value.dot == version.dot && version.is_value(&value.bytes, key.token())
         };
         if let Some(value) = row.values.iter().find(is_it) {
             return Ok(Some(value.bytes.clone()));
         }
-        let Source { node, frozen, .. } = &sources[*of];
+    }
+    // A folder that has lost the row may still have the value.
+    let others = sources.iter().filter(|source| source.frozen.is_in_gap(key));
+    for Source { node, frozen, .. } in
+        gathered.rows.iter().map(|(of, _)| &sources[*of]).chain(others)
+    {
         let found =
             frozen.value(key, version).map_err(|source| MergeError { node: *node, source })?;
         if found.is_some() {
@@ -318,21 +353,32 @@ fn bytes_of(
     Ok(None)
 }
 
+/// What the folders have under a key.
+pub(super) enum Found {
+    Value(Bytes),
+    Absent,
+    /// The value is damaged in every folder.
+    Lost,
+}
+
 /// The value of a key in a table whose values never expire, and have no siblings.
 pub(super) fn value_of(
     sources: &[Source],
     record: &ClusterRecord,
     table: TableId,
     key: &Key,
-) -> Result<Option<Bytes>, MergeError> {
+) -> Result<Found, MergeError> {
     let Some((table, gathered)) =
         record.table_by_id(table).zip(look_up(sources, record, table, key)?)
     else {
-        return Ok(None);
+        return Ok(Found::Absent);
     };
     let state = known(sources, record, table, &gathered).set;
-    let version = state.versions().iter().rfind(|it| it.content != Content::Tombstone);
-    version.map_or(Ok(None), |version| bytes_of(sources, &gathered, version))
+    Ok(match state.versions().iter().rfind(|it| it.content != Content::Tombstone) {
+        Some(version) => bytes_of(sources, &gathered, version)?.map_or(Found::Lost, Found::Value),
+        None if gathered.is_damaged() => Found::Lost,
+        None => Found::Absent,
+    })
 }
 
 /// Whether the snapshot has a live value for a key.

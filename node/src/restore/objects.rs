@@ -11,8 +11,8 @@ use quoit_protocol::Key;
 use quoit_ring::Table;
 
 use super::Contents;
-use super::merge::{Row, value_of};
-use super::write::now;
+use super::clock::Clock;
+use super::merge::{Found, Row, value_of};
 
 /// Maximum number of attempts to restore an object.
 const ATTEMPTS_MAX: u32 = 4;
@@ -21,25 +21,32 @@ const ATTEMPTS_MAX: u32 = 4;
 #[derive(Clone)]
 pub(super) struct Buckets {
     source: Objects,
+    clock: Clock,
     pub(super) target: Bucket,
 }
 
 impl Contents {
-    /// The folders as a cluster that answers gets.
-    pub(super) fn frozen(&self) -> Arc<dyn Cluster> {
+    /// The folders as a cluster that answers gets. A lost value is absent if the reader `notices_absence`, and is an error otherwise.
+    pub(super) fn frozen(&self, notices_absence: bool) -> Arc<dyn Cluster> {
         let Self { sources, record, .. } = self.clone();
-        Arc::new(Frozen(move |table, key: &Key| {
-            value_of(&sources, &record, table, key)
-                .map_err(|_| OperationError::Damaged { trail: Trail::default() })
+        Arc::new(Frozen(move |table, key: &Key| match value_of(&sources, &record, table, key) {
+            Ok(Found::Value(bytes)) => Ok(Some(bytes)),
+            Ok(Found::Absent) => Ok(None),
+            Ok(Found::Lost) if notices_absence => Ok(None),
+            Ok(Found::Lost) | Err(_) => Err(OperationError::Damaged { trail: Trail::default() }),
         }))
     }
 }
 
 impl Buckets {
     pub(super) fn new(contents: &Contents, was: &Table, target: Bucket, limits: &Limits) -> Self {
-        let directory =
-            Directory::new(contents.frozen(), was.id, Tuning::of(was, limits), Default::default());
-        Self { source: Objects::new(directory, was.code()), target }
+        let directory = Directory::new(
+            contents.frozen(true),
+            was.id,
+            Tuning::of(was, limits),
+            Default::default(),
+        );
+        Self { source: Objects::new(directory, was.code()), clock: contents.clock, target }
     }
 
     /// Returns whether the object was written; `false` if the target has it already.
@@ -67,7 +74,13 @@ impl Buckets {
             return Ok(false);
         }
         self.target
-            .restore(&self.source, object, &object.key, now().wall(), &Condition::default())
+            .restore(
+                &self.source,
+                object,
+                &object.key,
+                self.clock.now().wall(),
+                &Condition::default(),
+            )
             .await
             .map(|()| true)
     }

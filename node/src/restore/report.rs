@@ -7,7 +7,7 @@ use quoit_cli::{
     count_text, note, rate,
 };
 use quoit_ring::access::Access;
-use quoit_ring::{ConflictPolicy, Table, TableId};
+use quoit_ring::{ConflictPolicy, Table, TableId, WallTime};
 use serde_json::json;
 
 use super::folders::Folders;
@@ -20,6 +20,15 @@ pub(super) struct Report {
     nodes: Vec<String>,
     files: u64,
     file_bytes: u64,
+    damaged_files: u64,
+    /// The tables whose acknowledged writes the folders may lack.
+    pub(super) at_risk: Vec<String>,
+    /// What the operator must know about lifecycle rules and expiry.
+    pub(super) warnings: Vec<String>,
+    /// The volumes, clones and snapshots that were published, by their old table.
+    pub(super) images: BTreeMap<TableId, Vec<String>>,
+    /// Why tables of volumes were not restored.
+    pub(super) unpublished: Vec<String>,
     pub(super) tables: Vec<Table>,
     into: Option<String>,
     pub(super) tallies: BTreeMap<TableId, Tally>,
@@ -41,11 +50,17 @@ pub(super) struct Report {
 impl Report {
     pub(super) fn new(folders: &Folders, tables: Vec<Table>, into: Option<&str>) -> Self {
         let (files, file_bytes) = folders.size();
+        let warnings = tables.iter().filter_map(expiry_warning).collect();
         Self {
             snapshot: folders.name(),
             nodes: folders.nodes().iter().map(ToString::to_string).collect(),
             files,
             file_bytes,
+            damaged_files: folders.damaged_files(),
+            at_risk: Vec::new(),
+            warnings,
+            images: BTreeMap::new(),
+            unpublished: Vec::new(),
             tables,
             into: into.map(str::to_owned),
             tallies: BTreeMap::new(),
@@ -83,7 +98,12 @@ impl Report {
         output: Output,
     ) -> Result<(), CommandError> {
         if output.is_json() {
-            output.json(&self.json(result.is_ok() && self.refusals.count == 0))?;
+            output.json(&self.json(
+                result.is_ok()
+                    && self.refusals.count == 0
+                    && self.counts.lost == 0
+                    && self.unpublished.is_empty(),
+            ))?;
         } else {
             output.text(&self.text())?;
             if self.has_inexact_expiry {
@@ -98,17 +118,30 @@ impl Report {
         if self.has_registers() {
             note(COUNTERS_GO_BACK);
         }
+        self.warnings.iter().for_each(|text| note(&format!("warning: {text}")));
+        self.unpublished.iter().for_each(|text| note(text));
         result.map_err(|error| {
             error.advised(
                 "run the same command again to continue: it skips what is restored already",
             )
         })?;
         if let Some(first) = &self.refusals.first {
-            return Err(CommandError::BadInput(format!(
-                "{} could not be restored into a table with a feed or indexes, such as the {first}; all others are restored; \
-                 drop the index or turn the feed off, and run the same command again, which creates them after the data",
-                count_of(self.refusals.count, "key")
-            )));
+            let keys = count_of(self.refusals.count, "key");
+            return Err(CommandError::BadInput(if self.refusals.is_tracked {
+                format!(
+                    "{keys} could not be restored into a table with a feed or indexes, such as the {first}; all others are restored; \
+                     drop the index or turn the feed off, and run the same command again, which creates them after the data"
+                )
+            } else {
+                format!(
+                    "{keys} could not be restored, such as the {first}; all others are restored; compare the [limits] of the nodes \
+                     with the former ones, and run the same command again"
+                )
+            }));
+        }
+        if !self.unpublished.is_empty() {
+            let tables = count_of(self.unpublished.len() as u64, "table");
+            return Err(CommandError::NotDone(format!("the volumes of {tables} are not restored")));
         }
         if self.counts.lost > 0 {
             return Err(CommandError::NotDone(format!(
@@ -120,46 +153,30 @@ impl Report {
     }
 
     fn text(&self) -> String {
-        let MergeCounts { gone, damaged, .. } = self.counts;
+        let MergeCounts { gone, expired, damaged, .. } = self.counts;
         let mut text = format!(
-            "snapshot {} of {}: {}, {}, verified\n",
+            "snapshot {} of {}: {}, {}, {}\n",
             self.snapshot,
             self.nodes.join(", "),
             count_of(self.files, "file"),
-            bytes_text(self.file_bytes)
-        );
-        for table in &self.tables {
-            let Tally { keys, values, bytes, same } = self.tally(table);
-            let values = match values == keys {
-                true => String::new(),
-                false => format!(" with {}", count_of(values, "value")),
-            };
-            let target = self.target(table);
-            text.push_str(&match self.is_dry {
-                true => format!(
-                    "{}: {}{values}, {}, would be restored\n",
-                    table.name,
-                    count_of(keys, "key"),
-                    bytes_text(bytes)
-                ),
-                false => format!(
-                    "{target}: {}{values}, {}; {} written, {} unchanged\n",
-                    count_of(keys, "key"),
-                    bytes_text(bytes),
-                    count_text(keys - same),
-                    count_text(same)
-                ),
-            });
-            let definitions = Definitions::of(table);
-            if self.is_dry && !definitions.is_empty() {
-                text.push_str(&format!("{target} would have {}\n", definitions.parts_text()));
+            bytes_text(self.file_bytes),
+            match self.damaged_files {
+                0 => "verified".to_owned(),
+                count => format!("{} damaged", count_of(count, "file")),
             }
-        }
+        );
+        text.extend(self.tables.iter().map(|table| self.table_text(table)));
         if self.has_restored_access {
             text.push_str("roles, tokens and revocations restored\n");
         }
         if gone > 0 {
             text.push_str(&format!("{} deleted or expired: left out\n", count_of(gone, "key")));
+        }
+        if expired > 0 {
+            text.push_str(&format!(
+                "of these, {} had a value whose time to live has ended\n",
+                count_text(expired)
+            ));
         }
         if self.deleted > 0 {
             text.push_str(&format!(
@@ -185,10 +202,49 @@ impl Report {
         text
     }
 
+    fn table_text(&self, table: &Table) -> String {
+        let mut text = String::new();
+        let Tally { keys, values, bytes, same, expiring } = self.tally(table);
+        let values = match values == keys {
+            true => String::new(),
+            false => format!(" with {}", count_of(values, "value")),
+        };
+        let target = self.target(table);
+        text.push_str(&match self.is_dry {
+            true => format!(
+                "{}: {}{values}, {}, would be restored\n",
+                table.name,
+                count_of(keys, "key"),
+                bytes_text(bytes)
+            ),
+            false => format!(
+                "{target}: {}{values}, {}; {} written, {} unchanged\n",
+                count_of(keys, "key"),
+                bytes_text(bytes),
+                count_text(keys - same),
+                count_text(same)
+            ),
+        });
+        let definitions = Definitions::of(table);
+        if self.is_dry && !definitions.is_empty() {
+            text.push_str(&format!("{target} would have {}\n", definitions.parts_text()));
+        }
+        if expiring > 0 {
+            text.push_str(&format!(
+                "{target}: {} will expire, by a time to live that does not begin anew\n",
+                count_of(expiring, "key")
+            ));
+        }
+        if let Some(images) = self.images.get(&table.id).filter(|it| !it.is_empty()) {
+            text.push_str(&format!("{target}: restored {}\n", images.join(", ")));
+        }
+        text
+    }
+
     fn json(&self, complete: bool) -> serde_json::Value {
-        let MergeCounts { gone, lost, damaged } = self.counts;
+        let MergeCounts { gone, expired, lost, damaged, .. } = self.counts;
         let tables = self.tables.iter().map(|table| {
-            let Tally { keys, values, bytes, same } = self.tally(table);
+            let Tally { keys, values, bytes, same, expiring } = self.tally(table);
             json!({
                 "table": table.name,
                 "into": self.target(table),
@@ -196,6 +252,8 @@ impl Report {
                 "values": values,
                 "bytes": bytes,
                 "unchanged": same,
+                "expiring": expiring,
+                "images": self.images.get(&table.id),
                 "definitions": Definitions::of(table).json(),
             })
         });
@@ -210,13 +268,27 @@ impl Report {
             "tables_made": self.created,
             "access_restored": self.has_restored_access,
             "keys_gone": gone,
+            "keys_expired": expired,
             "keys_deleted": self.deleted,
             "keys_lost": lost,
             "keys_refused": self.refusals.count,
             "damaged_records": damaged,
+            "damaged_files": self.damaged_files,
+            "tables_at_risk": self.at_risk,
+            "warnings": self.warnings,
             "inexact_expiry": self.has_inexact_expiry,
             "counters_go_back": self.has_registers(),
             "seconds": self.seconds,
         })
     }
+}
+
+/// Earlier releases did not note when a change of the expiry attribute began, so none of the stored expiries counts.
+fn expiry_warning(table: &Table) -> Option<String> {
+    (table.schema.as_ref()?.doubts_expiries_after()? == WallTime(0)).then(|| {
+        format!(
+            "the time to live of {} was being changed: items that had expired before may come back",
+            table.name
+        )
+    })
 }

@@ -9,6 +9,8 @@ use quoit_client::{Client, ConflictPolicy, Level, QuotaChange, TableError};
 use quoit_ring::layout::widen_for_code;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
+use super::lifecycle::restored_setting;
+
 /// The table with this name, if it exists and can take the rows of the old table; `None` if it must be created.
 pub(super) async fn find(
     client: &Client,
@@ -128,7 +130,7 @@ pub(super) async fn create(
         for (setting, text) in
             former.settings.iter().filter(|(setting, _)| *setting != DELETION_SETTING)
         {
-            bucket.configure(setting, Some(text.clone())).await?;
+            bucket.configure(setting, Some(restored_setting(setting, text))).await?;
         }
         return Ok(client.table(name).await?);
     }

@@ -1,15 +1,57 @@
 //! Restores tables of volumes. The merge delivers their pieces as the rows of the table; this module finds their catalog and cuts in the
 //! folders.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quoit_cli::CommandError;
 use quoit_client::Client;
-use quoit_nbd::{failure, volumes_of};
-use quoit_ring::Table;
+use quoit_nbd::{check_free, failure, volumes_of};
+use quoit_ring::{Table, TableId};
 use quoit_volumes::{Restoration, Volumes};
 
 use super::Contents;
+use super::report::Report;
+use super::write::Target;
+
+/// The names that the images of an old table get in the table `name`.
+pub(super) async fn images(
+    contents: &Contents,
+    was: &Table,
+    name: &str,
+) -> Result<Vec<String>, CommandError> {
+    let source = Volumes::new(contents.frozen(false), was.id, &contents.record);
+    let renamed = |image: String| {
+        if volume_of(&image) == was.name {
+            image.replacen(&was.name, name, 1)
+        } else if name == was.name {
+            image
+        } else {
+            format!("{name}.{image}")
+        }
+    };
+    Ok(source.images().await.map_err(failure)?.into_keys().map(renamed).collect())
+}
+
+/// Fails if a volume in another table has the name of one of these images. The name would mean two volumes.
+pub(super) async fn check_names(
+    client: &Client,
+    images: &[String],
+    table: &str,
+) -> Result<(), CommandError> {
+    for volume in BTreeSet::from_iter(images.iter().map(|image| volume_of(image))) {
+        check_free(client, volume, table).await.map_err(|error| {
+            error.advised(
+                "nothing was restored: --table and --into give the restored volumes other names",
+            )
+        })?;
+    }
+    Ok(())
+}
+
+fn volume_of(image: &str) -> &str {
+    image.split('@').next().unwrap_or(image)
+}
 
 /// Begins the restore of a table, if it holds volumes. The volume with the name of the old table gets that of the new one.
 pub(super) async fn begin(
@@ -21,7 +63,7 @@ pub(super) async fn begin(
     if !was.has_volumes {
         return Ok(None);
     }
-    let source = Volumes::new(contents.frozen(), was.id, &contents.record);
+    let source = Volumes::new(contents.frozen(false), was.id, &contents.record);
     let begun = Restoration::begin(
         &source,
         volumes_of(client, target),
@@ -30,4 +72,32 @@ pub(super) async fn begin(
     )
     .await;
     Ok(Some(Arc::new(begun.map_err(failure)?)))
+}
+
+/// Publishes the images of each table whose pieces are all restored. The report gets the reasons for the other tables.
+pub(super) async fn publish(
+    contents: &Contents,
+    targets: &BTreeMap<TableId, Target>,
+    allows_missing: bool,
+    report: &mut Report,
+) -> Result<(), CommandError> {
+    let mut result = Ok(());
+    for was in &report.tables {
+        let Target { volumes: Some(volumes), restoration, .. } = &targets[&was.id] else {
+            continue;
+        };
+        let name = restoration.table().name();
+        // A volume would show older data in place of a lost piece.
+        if report.counts.lost_in.contains(&was.id) && !allows_missing {
+            report.unpublished.push(format!(
+                "no volume of {name} is restored, because the folders lack pieces: --allow-missing restores them with gaps"
+            ));
+            continue;
+        }
+        match volumes.finish().await {
+            Ok(()) => drop(report.images.insert(was.id, images(contents, was, name).await?)),
+            Err(error) => result = result.and(Err(failure(error).prefixed(name))),
+        }
+    }
+    result
 }

@@ -4,18 +4,17 @@
 //! the snapshot. A key that holds the same values already is skipped. Therefore a restore that was interrupted can be
 //! continued by running it again, and a repeated one changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quoit_admin::Notation;
 use quoit_cli::{CommandError, Progress, Restoration, note};
 use quoit_client::objects::ObjectError;
-use quoit_client::{FailureCode, HybridTime, WriteError};
-use quoit_ring::{TableId, WallTime};
+use quoit_client::{Expiry, FailureCode, Key, WriteError};
+use quoit_ring::{Table, TableId};
 use tokio::sync::mpsc;
 
 use super::merge::Row;
@@ -46,19 +45,38 @@ pub(super) struct Tally {
     pub(super) bytes: u64,
     /// Keys that held the same values already, and were skipped.
     pub(super) same: u64,
+    /// Keys with a value that will expire.
+    pub(super) expiring: u64,
 }
 
-/// The keys whose values an existing feed or index has refused. The restore goes on with the other keys.
+/// The keys whose values the cluster has refused, by its limits or for a feed or an index. The restore goes on with the other keys.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     pub(super) count: u64,
     /// The first of these keys, with its table and the reason.
     pub(super) first: Option<String>,
+    /// Whether the table of the first key has a feed or indexes.
+    pub(super) is_tracked: bool,
+    /// The tables that have refused keys.
+    pub(super) tables: BTreeSet<TableId>,
+}
+
+impl Refusals {
+    fn add(&mut self, table: &Table, key: &Key, reason: &str) {
+        self.count += 1;
+        self.tables.insert(table.id);
+        if self.first.is_none() {
+            self.first = Some(format!("{} of {}: {reason}", key_text(table, key), table.name));
+            self.is_tracked = table.is_tracked();
+        }
+    }
 }
 
 impl Tally {
     pub(super) fn take(&mut self, row: &Row) {
         self.keys += 1;
+        self.expiring +=
+            u64::from(row.values.iter().any(|it| matches!(it.expiry, Expiry::AtMs(_))));
         self.values += row.values.len() as u64;
         self.bytes += row.object_bytes.unwrap_or(row.bytes() as u64);
     }
@@ -172,20 +190,18 @@ impl<'a> Writer<'a> {
         let Some(Done { row, result }) = self.in_flight.next().await else { return Ok(()) };
         self.bytes_in_flight -= row.weight();
         let table = self.targets[&row.table].restoration.table().definition();
-        let named = || {
-            let key = Notation::of(table).written_key(&row.key);
-            let key = String::from_utf8_lossy(&key.partition);
-            format!("key {:?}", key.chars().take(80).collect::<String>())
-        };
+        let named = || key_text(table, &row.key);
         let is_written = match result {
             Ok(is_written) => is_written,
-            Err(Failure::Key(WriteError::Refused {
-                code: FailureCode::Invalid, message, ..
-            })) if table.is_tracked() => {
-                self.refusals.count += 1;
-                self.refusals
-                    .first
-                    .get_or_insert_with(|| format!("{} of {}: {message}", named(), table.name));
+            Err(Failure::Key(
+                WriteError::Refused { code: FailureCode::Invalid, message, .. }
+                | WriteError::TooManySiblings { message },
+            )) => {
+                self.refusals.add(table, &row.key, &message);
+                return Ok(());
+            }
+            Err(Failure::Key(error @ WriteError::TooLarge { .. })) => {
+                self.refusals.add(table, &row.key, &error.to_string());
                 return Ok(());
             }
             Err(Failure::Object(ObjectError::Missing(_) | ObjectError::Unreadable(_))) => {
@@ -215,8 +231,9 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The time of this host's clock, as hybrid time.
-pub(super) fn now() -> HybridTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    HybridTime::at(WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX)))
+/// A key, as messages name it.
+pub(super) fn key_text(table: &Table, key: &Key) -> String {
+    let key = Notation::of(table).written_key(key);
+    let key = String::from_utf8_lossy(&key.partition);
+    format!("key {:?}", key.chars().take(80).collect::<String>())
 }

@@ -1,6 +1,7 @@
 //! Backup as an operator does it: a snapshot under load, changes to all data, and a restore. The snapshot is restored
-//! into the same cluster and into a smaller one, and refused if a byte has changed.
+//! into the same cluster and into a smaller one, also if files are damaged.
 
+mod obstacles;
 mod transfers;
 
 use std::collections::BTreeMap;
@@ -169,14 +170,22 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     up.run(&args(&["restore", "--table", "names", "--into", "beside"], &folders));
     assert!(held(&client, "beside") == held(&client, "names"), "beside the table that is there");
 
-    // If a byte was flipped, the error names the file, and nothing is written. The other folders are sufficient.
+    // If a byte was flipped, the file is named. Nothing is written unless the other folders make up for it.
     let flipped = fs::read_dir(Path::new(&folders[1]).join("tables")).expect("there").next();
     let flipped = flipped.expect("a table").expect("there").path();
     let mut bytes = fs::read(&flipped).expect("read");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     fs::write(&flipped, bytes).expect("written");
-    up.fails(&args(&["restore"], &folders), 2, flipped.to_str().expect("text"));
+    up.fails(&args(&["restore"], &folders[..2]), 2, flipped.to_str().expect("text"));
+    let mended = up.json(&args(&["restore", "--table", "names", "--into", "mended"], &folders));
+    assert!(mended["damaged_files"] == 1 && held(&client, "mended") == held(&client, "names"));
+    fs::remove_file(&flipped).expect("removed");
+    let exact = up.json(&["restore", "--exact", "--allow-missing", &folders[1]]);
+    assert!(exact["keys_deleted"] == 0 && exact["tables_at_risk"][0] == "names", "{exact}");
+    fs::write(Path::new(&folders[1]).join("manifest.json"), "{").expect("written");
+    up.fails(&args(&["restore", "--dry-run"], &folders), 2, "a restore works with the other");
+    up.fails(&args(&["restore"], &folders), 0, "a folder is left out");
     let others = [folders[0].clone(), folders[2].clone()];
     let dry = up.json(&args(&["restore", "--dry-run"], &others));
     assert_eq!(dry["tables"][0]["keys"].as_u64(), Some(names.len() as u64 + 1), "{dry}");

@@ -78,7 +78,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     damage(&server, &format!("/n1/files/{name}.flushed"));
     let output = new.command(&restore).output().expect("the program runs");
     let said = describe(&output);
-    assert!(output.status.success() && said.contains("the part of n1 is left out"), "{said}");
+    assert!(output.status.success() && said.contains("the part of n1 is not intact"), "{said}");
     assert_eq!(TABLES.map(|table| held(&client(&new), table)), expected);
     assert!(said.contains("bank has a new feed"), "{said}");
     assert!(new.run(&["access", "list"]).contains("shop"));

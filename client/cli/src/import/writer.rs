@@ -91,6 +91,8 @@ pub(crate) struct Writer<D> {
     bytes_in_flight: usize,
     /// Whether malformed lines and warnings are printed as they occur.
     pub(crate) prints_notes: bool,
+    /// How far the clock of this machine is ahead of the nodes.
+    pub(super) lead_ms: u64,
     /// The name of the present file, if the import has several.
     pub(crate) file_name: Option<String>,
     /// The line of the last row of the present file.
@@ -109,6 +111,7 @@ impl<D: Destination> Writer<D> {
             keys_in_flight: HashSet::new(),
             bytes_in_flight: 0,
             prints_notes: false,
+            lead_ms: 0,
             file_name: None,
             last_line: 0,
             tally: Tally::default(),
@@ -195,7 +198,7 @@ impl<D: Destination> Writer<D> {
         self.tally.lines += 1;
         self.last_line = row.line;
         let item = row.item.and_then(|(key, mut values)| {
-            values.retain(|value| !value.has_expired());
+            values.retain(|value| !value.has_expired(self.lead_ms));
             match values.len() {
                 0 | 1 => Ok((key, values)),
                 _ if self.destination.keeps_siblings() => Ok((key, values)),

@@ -16,6 +16,7 @@ use quoit_storage::version::{Actor, Dot, VersionVector};
 
 use super::*;
 
+mod gaps;
 mod transactions;
 
 /// A cluster record with two members, which are both primaries of all keys, and one table that keeps siblings.
@@ -159,7 +160,7 @@ fn folders_are_merged_as_replicas_merge() {
     assert_eq!(found, expected.into());
     assert_eq!(counts, MergeCounts { gone: 1, ..MergeCounts::default() });
     let (found, counts) = merged(&sources, 1_001);
-    assert!(!found.contains_key("expiring") && counts.gone == 2);
+    assert!(!found.contains_key("expiring") && counts.gone == 2 && counts.expired == 1);
     let record = record();
     let live = |key: &'static str| {
         let key = Key { partition: Bytes::from_static(key.as_bytes()), sort: Bytes::new() };
