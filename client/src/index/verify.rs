@@ -199,8 +199,15 @@ impl<R: FnMut(VerifyEvent)> Comparison<'_, R> {
             let (count, mut places) = (answer.page.items.len(), Vec::new());
             for entry in answer.page.items.iter().map(Entry::of).filter(&mut is_doubted) {
                 let content = EntryContent::decode(entry.value);
-                let item = content.ok_or(ReadError::Damaged { trail: Trail::default() })?.key;
-                places.push(Place { item, entry: entry.key });
+                let content = content.ok_or(ReadError::Damaged { trail: Trail::default() })?;
+                let implied = self
+                    .index
+                    .indexed(&content.key, &content.value)
+                    .entry_key(&self.index.definition);
+                // Earlier releases have written such entries. Each stays right until the next write of its item deletes it.
+                if implied != Err(NoEntry::LongAttribute) {
+                    places.push(Place { item: content.key, entry: entry.key });
+                }
             }
             self.look_up(count, places, &[FaultKind::Surplus]).await?;
         }

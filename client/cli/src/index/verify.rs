@@ -110,7 +110,7 @@ fn cause_name(cause: NoEntry) -> &'static str {
         NoEntry::WrongType => "wrong_type",
         NoEntry::EmptyAttribute => "empty_attribute",
         NoEntry::UnfitNumber => "unfit_number",
-        NoEntry::LongFields => "long_fields",
+        NoEntry::LongFields | NoEntry::LongAttribute => "long_fields",
         NoEntry::LargeValue => "large_value",
         _ => "other",
     }

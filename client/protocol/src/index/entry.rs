@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use quoit_items::Item;
+use quoit_items::limits::{PARTITION_KEY_BYTES_MAX, SORT_KEY_BYTES_MAX};
 use quoit_ring::RingKey;
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, TRACKED_VALUE_BYTES_MAX};
 
@@ -59,9 +60,14 @@ pub enum NoEntry {
     LongFields,
     #[error("it has more than {TRACKED_VALUE_BYTES_MAX} bytes")]
     LargeValue,
+    #[error(
+        "an attribute has more than {PARTITION_KEY_BYTES_MAX} bytes as a partition key, or {SORT_KEY_BYTES_MAX} as a sort key"
+    )]
+    LongAttribute,
 }
 
-/// A value has the fields of an index, but they do not fit into an entry. A write of such a value is refused.
+/// A value has the fields of an index, but they do not fit into an entry. A write of such a document is refused.
+/// Items have [rules of their own](crate::schema::ItemRules::check_index_keys).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the value does not fit into the index {index}, because {cause}: change the field, or drop the index"
@@ -101,7 +107,7 @@ impl<'a> IndexedValue<'a> {
     pub fn entry(&self, index: &IndexDefinition) -> Result<Option<IndexEntry>, UnfitField> {
         match self.entry_key(index) {
             Ok(key) => Ok(Some(IndexEntry { key })),
-            Err(cause @ (NoEntry::UnfitNumber | NoEntry::LongFields)) => {
+            Err(cause @ (NoEntry::UnfitNumber | NoEntry::LongFields | NoEntry::LongAttribute)) => {
                 Err(UnfitField { index: index.name.clone(), cause })
             }
             Err(_) => Ok(None),
@@ -110,6 +116,19 @@ impl<'a> IndexedValue<'a> {
 
     /// The key of the entry in an index.
     pub fn entry_key(&self, index: &IndexDefinition) -> Result<Key, NoEntry> {
+        let key = self.key_to_delete(index)?;
+        let Ok(Content::Item(item)) = &self.content else { return Ok(key) };
+        let bytes_of = |field: Option<&IndexField>| {
+            field.and_then(|it| item.get(name_of(it))).map_or(0, |value| value.size_bytes())
+        };
+        let fits = bytes_of(index.partition()) <= PARTITION_KEY_BYTES_MAX
+            && bytes_of(index.sort.as_ref()) <= SORT_KEY_BYTES_MAX;
+        if fits { Ok(key) } else { Err(NoEntry::LongAttribute) }
+    }
+
+    /// The key of the entry that must go when this value is replaced. Earlier releases have also written entries for items with a
+    /// [`NoEntry::LongAttribute`].
+    pub fn key_to_delete(&self, index: &IndexDefinition) -> Result<Key, NoEntry> {
         let fields = [index.partition(), index.sort.as_ref()];
         let values = match self.content.as_ref().map_err(|cause| *cause)? {
             Content::Item(item) => fields.map(|field| field.map(|it| attribute(item, it))),

@@ -164,9 +164,14 @@ fn note_entries(
             .for_indexes(indexes.clone().map(|index| &index.definition));
         for index in indexes.clone() {
             // A value that is older than the index may have fields that are too long. It has no entry.
-            if let Ok(Some(entry)) = value.entry(&index.definition) {
+            let key = if is_new {
+                value.entry_key(&index.definition)
+            } else {
+                value.key_to_delete(&index.definition)
+            };
+            if let Ok(key) = key {
                 let written = is_new.then(|| (value.entry_value(&index.definition), *expires));
-                entries.insert((index.id, entry.key), written);
+                entries.insert((index.id, key), written);
             }
         }
     }
