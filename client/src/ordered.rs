@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use quoit_objects::{
     Answered, Cluster, Coder, Counts, Cursor, Directory, Error, Failed, Tuning, Worker,
 };
@@ -168,15 +168,17 @@ impl Table {
     /// cluster has lost, and deletes what nothing needs. Chunks still wait for their grace period. Returns what was done.
     ///
     /// # Errors
-    /// Any error of a request. To call this again does no harm.
+    /// The first error of a request, after all else was done. To call this again does no harm.
     pub async fn tidy(&self) -> Result<Arc<Counts>, Error> {
         let (counts, record) = (Arc::<Counts>::default(), self.driver.record());
         let mut worker =
             self.worker(Arc::clone(&counts)).ok_or_else(|| Error::Invalid(self.not_ordered()))?;
-        worker.tick(&record).await?;
+        let of_tick = worker.tick(&record).await;
         let examinations =
             Vec::from_iter(record.vnodes.all().map(|vnode| worker.examine(vnode, &record)));
-        stream::iter(examinations).buffer_unordered(TIDIED_AT_ONCE).try_collect::<()>().await?;
+        let outcomes: Vec<_> =
+            stream::iter(examinations).buffer_unordered(TIDIED_AT_ONCE).collect().await;
+        of_tick.and(outcomes.into_iter().collect::<Result<(), _>>())?;
         Ok(counts)
     }
 

@@ -10,7 +10,7 @@ use quoit_ring::layout::Marks;
 use quoit_ring::{ClusterRecord, Table, TableId, VnodeIndex};
 use quoit_session::Request;
 
-use crate::{Bucket, Cluster, Counts, Directory, Error, Tuning, ViewCache};
+use crate::{Bucket, Cluster, Counts, Directory, Error, Retries, Tuning, ViewCache};
 
 /// A call begins no further virtual node after this time, in milliseconds, so that its caller can bring a newer record.
 const CALL_MS: u64 = 10_000;
@@ -26,6 +26,8 @@ pub struct Coder {
     positions: BTreeMap<TableId, (u32, u64)>,
     /// The monotonic clock of the last failed rebuild of each marked virtual node.
     failures: BTreeMap<VnodeIndex, u64>,
+    /// The backlogs whose conversion has failed.
+    retries: Retries<(TableId, VnodeIndex)>,
 }
 
 impl Coder {
@@ -41,20 +43,21 @@ impl Coder {
             counts,
             positions: BTreeMap::new(),
             failures: BTreeMap::new(),
+            retries: Retries::default(),
         }
     }
 
     /// Converts the chunks that are due. Repeated calls visit each virtual node that `is_own` about once in a grace period.
     ///
     /// # Errors
-    /// The first error. The chunks of its virtual node keep their replicas until the next visit.
+    /// Some chunk has failed, in this call or before. It keeps its replicas, and later calls try it again.
     pub async fn convert(
         &mut self,
         record: &ClusterRecord,
         is_own: impl Fn(VnodeIndex) -> bool,
     ) -> Result<(), Error> {
         self.positions.retain(|table, _| record.table_by_id(*table).is_some());
-        let (vnodes, mut outcome) = (record.vnodes.get(), Ok(()));
+        let vnodes = record.vnodes.get();
         for (table, code) in Vec::from_iter(record.coded_buckets()) {
             let (bucket, now_ms) = (self.bucket(table), self.cluster.elapsed_ms());
             let step_ms = (bucket.directory.tuning.grace_ms / u64::from(vnodes)).max(STEP_MS_MIN);
@@ -66,11 +69,25 @@ impl Coder {
                 let vnode = VnodeIndex(*next);
                 (*next, *due_ms) = ((*next + 1) % vnodes, *due_ms + step_ms);
                 if is_own(vnode) && !record.is_crowded(vnode, code) {
-                    outcome = outcome.and(bucket.convert(code, vnode, &self.counts).await);
+                    let outcome = bucket.convert(code, vnode, &self.counts).await;
+                    self.retries.note((table.id, vnode), outcome, self.cluster.elapsed_ms());
                 }
             }
         }
-        outcome
+        let began_ms = self.cluster.elapsed_ms();
+        while let Some((id, vnode)) = self.retries.due(began_ms)
+            && self.cluster.elapsed_ms() < began_ms + CALL_MS
+        {
+            let coded = record.coded_buckets().find(|(table, _)| table.id == id);
+            let outcome = match coded {
+                Some((table, code)) if is_own(vnode) && !record.is_crowded(vnode, code) => {
+                    self.bucket(table).convert(code, vnode, &self.counts).await
+                }
+                Some(_) | None => Ok(()),
+            };
+            self.retries.note((id, vnode), outcome, self.cluster.elapsed_ms());
+        }
+        self.retries.outcome()
     }
 
     /// Rebuilds the fragments of marked virtual nodes, and clears their marks. `record` must have its layout.

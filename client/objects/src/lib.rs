@@ -41,4 +41,5 @@ pub use error::Error;
 pub use frozen::Frozen;
 pub use id::Id;
 pub use tuning::Tuning;
+pub use worker::failures::{ObjectWalk, Retries};
 pub use worker::{Chore, Counts, Worker};

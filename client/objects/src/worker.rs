@@ -6,6 +6,8 @@
 //!
 //! Invariant 55: after faults stop, dead chunks vanish within a bounded time.
 
+pub(crate) mod failures;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,10 +18,11 @@ use quoit_protocol::change::KeyCondition;
 use quoit_ring::{ClusterRecord, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
+use self::failures::{Retries, try_each};
 use crate::bucket::record::{self, upload_at_end};
 use crate::directory::map::{self, Door, PASS};
 use crate::format::Stored;
-use crate::table::{PAGE_ROWS, Table, in_batches, key_of};
+use crate::table::{PAGE_ROWS, Table, key_of};
 use crate::{Bucket, Cursor, Directory, Error, Id};
 
 /// Maximum number of virtual nodes that the pass takes in one tick.
@@ -69,6 +72,8 @@ pub struct Worker {
     /// The time from which on the notes of uploads are read, in milliseconds.
     notes_from_ms: u64,
     ticks: u64,
+    /// The virtual nodes that the pass has left unfinished.
+    retries: Retries<VnodeIndex>,
 }
 
 /// The position of the pass.
@@ -116,7 +121,7 @@ impl Worker {
     /// The worker of an ordered table or a bucket with this definition.
     pub fn new(directory: Directory, table: &quoit_ring::Table, counts: Arc<Counts>) -> Self {
         let bucket = table.is_bucket().then(|| Bucket::new(directory.clone(), table.code()));
-        Self { directory, bucket, counts, notes_from_ms: 0, ticks: 0 }
+        Self { directory, bucket, counts, notes_from_ms: 0, ticks: 0, retries: Retries::default() }
     }
 
     /// Pause between two ticks, in milliseconds.
@@ -139,38 +144,54 @@ impl Worker {
         // One kind of work must not stop the others.
         let of_ranges = self.follow_notes_of_ranges(view.root.work.is_some()).await;
         let of_uploads = self.follow_notes_of_uploads(view.now_ms).await;
-        self.advance_pass(record).await.and(of_ranges).and(of_uploads)
+        let of_pass = self.advance_pass(record).await;
+        for _ in 0..PASS_STEPS_MAX {
+            let Some(vnode) = self.retries.due(self.directory.keys.cluster.elapsed_ms()) else {
+                break;
+            };
+            self.examine_or_defer(vnode, record).await;
+        }
+        of_pass.and(of_ranges).and(of_uploads).and(self.retries.outcome())
     }
 
     /// Examines all keys of one virtual node, as the pass does.
     ///
     /// # Errors
-    /// Any error of a request.
+    /// The first error of a request. The other keys were examined nonetheless.
     pub async fn examine(&self, vnode: VnodeIndex, record: &ClusterRecord) -> Result<(), Error> {
         let (directory, counts) = (&self.directory, &*self.counts);
-        each_page(&directory.entries, vnode, |keys| directory.remove_strays(keys, counts).boxed())
-            .await?;
-        each_page(&directory.keys, vnode, |keys| directory.restore_entries(keys, counts).boxed())
-            .await?;
+        let of_entries = each_page(&directory.entries, vnode, |keys| {
+            directory.remove_strays(keys, counts).boxed()
+        })
+        .await;
+        let of_keys = each_page(&directory.keys, vnode, |keys| {
+            directory.restore_entries(keys, counts).boxed()
+        })
+        .await;
+        let mut outcome = of_entries.and(of_keys);
         let map = directory.known_view().await?.map;
         let ranges = Vec::from_iter(
             map.ranges()
                 .filter(|it| record.vnodes.vnode_of(record.token(&it.partition())) == vnode),
         );
         for range in ranges {
-            directory.remove_surplus(&range, counts).await?;
-            directory.balance(range.id, counts).await?;
+            outcome = outcome.and(directory.remove_surplus(&range, counts).await);
+            outcome = outcome.and(directory.balance(range.id, counts).await.map(drop));
         }
-        if let Some(bucket) = &self.bucket {
+        let Some(bucket) = &self.bucket else { return outcome };
+        let of_uploads =
             each_page(&bucket.uploads, vnode, |keys| bucket.examine_uploads(keys, counts).boxed())
-                .await?;
-            each_page(&bucket.chunks, vnode, |keys| {
-                bucket.remove_late_chunks(keys, counts).boxed()
-            })
-            .await?;
-            bucket.examine_fragments(vnode, counts).await?;
-        }
-        Ok(())
+                .await;
+        let of_chunks = each_page(&bucket.chunks, vnode, |keys| {
+            bucket.remove_late_chunks(keys, counts).boxed()
+        })
+        .await;
+        outcome.and(of_uploads).and(of_chunks).and(bucket.examine_fragments(vnode, counts).await)
+    }
+
+    async fn examine_or_defer(&mut self, vnode: VnodeIndex, record: &ClusterRecord) {
+        let outcome = self.examine(vnode, record).await;
+        self.retries.note(vnode, outcome, self.directory.keys.cluster.elapsed_ms());
     }
 
     async fn follow_notes_of_ranges(&self, has_transfer: bool) -> Result<(), Error> {
@@ -178,16 +199,20 @@ impl Worker {
             self.directory.finish_transfer().await?;
         }
         let (entries, mut cursor) = (&self.directory.entries, Cursor::default());
+        let mut outcome = Ok(());
         while !cursor.is_finished() {
-            for Item { key, context, .. } in
-                entries.page(&map::NOTES, &mut cursor, PAGE_ROWS).await?.items
-            {
-                let Some(range) = Id::from_bytes(&key.sort) else { continue };
-                // A note that was written again meanwhile stays.
-                if self.directory.balance(range, &self.counts).await? {
-                    entries.set_if(key, None, KeyCondition::Context(context)).await?;
-                }
+            for note in entries.page(&map::NOTES, &mut cursor, PAGE_ROWS).await?.items {
+                outcome = outcome.and(self.follow_note_of_range(note).await);
             }
+        }
+        outcome
+    }
+
+    async fn follow_note_of_range(&self, Item { key, context, .. }: Item) -> Result<(), Error> {
+        let Some(range) = Id::from_bytes(&key.sort) else { return Ok(()) };
+        // A note that was written again meanwhile stays.
+        if self.directory.balance(range, &self.counts).await? {
+            self.directory.entries.set_if(key, None, KeyCondition::Context(context)).await?;
         }
         Ok(())
     }
@@ -202,8 +227,8 @@ impl Worker {
             (Cursor::ascending(bound(from_ms), Some(bound(now_ms + 1))), &*self.counts, Ok(()));
         while !cursor.is_finished() {
             let notes = bucket.uploads.page(&record::NOTES, &mut cursor, PAGE_ROWS).await?.items;
-            let follow = |note: Item| follow_note(bucket, note, counts).map(Ok).boxed();
-            outcome = in_batches(notes, follow).await?.into_iter().fold(outcome, Result::and);
+            let follow = |note: Item| follow_note(bucket, note, counts).boxed();
+            outcome = outcome.and(try_each(notes, follow).await);
         }
         // A note is written a little later than its time, and one that has failed is tried again.
         self.notes_from_ms =
@@ -211,9 +236,9 @@ impl Worker {
         outcome
     }
 
-    async fn advance_pass(&self, record: &ClusterRecord) -> Result<(), Error> {
+    async fn advance_pass(&mut self, record: &ClusterRecord) -> Result<(), Error> {
         let (entries, pass_ms, vnodes) =
-            (&self.directory.entries, self.directory.tuning.pass_ms, record.vnodes.get());
+            (self.directory.entries.clone(), self.directory.tuning.pass_ms, record.vnodes.get());
         let step_ms = (pass_ms / u64::from(vnodes)).max(1);
         for _ in 0..PASS_STEPS_MAX {
             let held = entries.get(key_of(PASS)).await?;
@@ -222,7 +247,7 @@ impl Worker {
                 None => Pass { vnode: 0, due_ms: now_ms + step_ms },
                 Some(pass) if pass.due_ms > now_ms => return Ok(()),
                 Some(Pass { vnode, due_ms }) => {
-                    self.examine(VnodeIndex(vnode % vnodes), record).await?;
+                    self.examine_or_defer(VnodeIndex(vnode % vnodes), record).await;
                     // After a long pause, one pass makes up for all that were missed.
                     Pass {
                         vnode: (vnode % vnodes + 1) % vnodes,
@@ -249,14 +274,15 @@ async fn each_page<'a>(
     examine: impl Fn(Vec<quoit_protocol::Key>) -> futures_util::future::BoxFuture<'a, Result<(), Error>>,
 ) -> Result<(), Error> {
     let mut after = None;
+    let mut outcome = Ok(());
     loop {
         let page = table.keys(vnode, after).await?;
         if !page.keys.is_empty() {
-            examine(page.keys).await?;
+            outcome = outcome.and(examine(page.keys).await);
         }
         after = page.after;
         if after.is_none() {
-            return Ok(());
+            return outcome;
         }
     }
 }

@@ -12,15 +12,17 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use quoit_protocol::Key;
 
 use super::Bucket;
 use super::chunk::ChunkId;
 use super::manifest::{Content, Manifest};
 use super::record::{Kept, OPEN, RECORD_TAG, Record, State, attempt_key, of_open_row, record_key};
-use crate::table::{Held, RACES_MAX, in_batches, key_of};
+use crate::table::{Held, PAGE_ROWS, RACES_MAX, in_batches, key_of};
+use crate::worker::failures::try_each;
 use crate::worker::skip_unreadable;
-use crate::{Chore, Counts, Cursor, Error, Id};
+use crate::{Chore, Counts, Cursor, Error, Id, Multipart};
 
 /// What follows a step.
 enum Next {
@@ -200,16 +202,47 @@ impl Bucket {
         let uploads = BTreeSet::from_iter(
             listed.iter().filter_map(|key| Id::from_tagged(&key.partition, RECORD_TAG)),
         );
-        in_batches(uploads, |upload| {
+        let of_uploads = try_each(uploads, |upload| {
             self.collect(upload, false, counts).map(|it| skip_unreadable(it, counts)).boxed()
         })
-        .await?;
+        .await;
         let rows = Vec::from_iter(listed.into_iter().filter(|key| key.partition == OPEN));
-        in_batches(rows, |row| {
+        try_each(rows, |row| {
             self.remove_if_ended(row).map(|it| skip_unreadable(it, counts)).boxed()
         })
         .await
-        .map(drop)
+        .and(of_uploads)
+    }
+
+    /// Visits all open uploads in parts, with their keys. For lifecycle rules.
+    ///
+    /// # Errors
+    /// The first error. An upload that cannot be read keeps no other one from its visit.
+    #[doc(hidden)]
+    pub async fn visit_uploads<'a>(
+        &self,
+        visit: &(impl Fn(String, Id, Multipart) -> BoxFuture<'a, Result<(), Error>> + Sync),
+    ) -> Result<(), Error> {
+        let visit_row = |(key, upload): (String, Id)| {
+            let visited = async move {
+                match self.uploads.get(record_key(upload)).await?.decode()? {
+                    Some(Record { state: State::Open, multipart: Some(multipart), .. }) => {
+                        visit(key, upload, multipart).await
+                    }
+                    Some(_) | None => Ok(()),
+                }
+            };
+            visited.boxed()
+        };
+        let mut cursor = Cursor::default();
+        let mut outcome = Ok(());
+        while !cursor.is_finished() {
+            let page = self.uploads.page(&OPEN, &mut cursor, PAGE_ROWS).await?;
+            let rows =
+                Vec::from_iter(page.items.iter().filter_map(|row| of_open_row(&row.key.sort)));
+            outcome = outcome.and(try_each(rows, visit_row).await);
+        }
+        outcome
     }
 
     async fn remove_if_ended(&self, row: Key) -> Result<(), Error> {
@@ -227,11 +260,10 @@ impl Bucket {
         counts: &Counts,
     ) -> Result<(), Error> {
         let chunks = Vec::from_iter(listed.iter().filter_map(ChunkId::of_key));
-        in_batches(chunks, |chunk| {
+        try_each(chunks, |chunk| {
             self.remove_if_late(chunk, counts).map(|it| skip_unreadable(it, counts)).boxed()
         })
         .await
-        .map(drop)
     }
 
     async fn remove_if_late(&self, chunk: ChunkId, counts: &Counts) -> Result<(), Error> {

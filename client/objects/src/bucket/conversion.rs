@@ -10,7 +10,7 @@
 //! conversion. A later loss marks the seat, and the rebuild finds the other fragments.
 
 use futures_util::future::{join_all, try_join_all};
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use quoit_ring::{Code, Companion, Level, VnodeIndex};
 
 use super::chunk::ChunkId;
@@ -33,17 +33,28 @@ impl Bucket {
         self.code.filter(|_| bytes >= self.directory.tuning.coded_bytes_min)
     }
 
-    /// Converts the chunks of a virtual node that are due.
+    /// Converts the chunks of a virtual node that are due. Goes on after a chunk that fails, and returns the first error.
     pub(crate) async fn convert(
         &self,
         code: Code,
         vnode: VnodeIndex,
         counts: &Counts,
     ) -> Result<(), Error> {
-        let chunks = stream::iter(ChunkId::all_in(&self.backlog(), vnode).await?);
+        let chunks = ChunkId::all_in(&self.backlog(), vnode).await?;
         let convert =
             |chunk| self.convert_chunk(code, chunk, counts).map(|it| skip_unreadable(it, counts));
-        chunks.map(Ok).try_for_each_concurrent(CHUNKS_AT_ONCE, convert).await
+        let mut outcomes = stream::iter(chunks).map(convert).buffer_unordered(CHUNKS_AT_ONCE);
+        let mut all = Ok(());
+        while let Some(outcome) = outcomes.next().await {
+            if outcome.is_err() {
+                // While a seat is away, all further chunks would be read and written in vain.
+                let ask =
+                    |seat| async move { self.fragments(seat).some_keys(vnode, None, 1).await };
+                try_join_all(code.seats().map(ask)).await?;
+            }
+            all = all.and(outcome);
+        }
+        all
     }
 
     async fn convert_chunk(

@@ -73,10 +73,11 @@ impl Bucket {
     ) -> Result<(), Error> {
         let Some(code) = self.code else { return Ok(()) };
         let chunks = self.inventory(code, vnode).await.chunks();
-        self.remove_late_chunks(chunks.into_iter().map(ChunkId::key).collect(), counts).await?;
+        let removed =
+            self.remove_late_chunks(chunks.into_iter().map(ChunkId::key).collect(), counts).await;
         // A member that is down must not stop the pass.
         counts.add(Chore::Skipped, self.rebuild(code, vnode, counts).await.is_err().into());
-        Ok(())
+        removed
     }
 
     async fn inventory(&self, code: Code, vnode: VnodeIndex) -> Inventory {

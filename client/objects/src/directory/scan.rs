@@ -108,6 +108,14 @@ impl Directory {
         Ok(values)
     }
 
+    /// Moves a cursor past a range that cannot be read. Without a map, that is all that is left.
+    pub(crate) async fn skip_range(&self, cursor: &mut Cursor) {
+        match self.known_view().await {
+            Ok(view) => cursor.pass_range(cursor.next_range(&view).0),
+            Err(_) => cursor.finish(),
+        }
+    }
+
     /// Reads the next entries, at most `limit`, and moves the cursor past them. Some may be surplus.
     pub(crate) async fn next_keys(
         &self,

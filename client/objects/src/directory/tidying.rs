@@ -10,18 +10,21 @@ use quoit_protocol::{Item, Key};
 use super::Directory;
 use super::map::{MAP_TAG, RANGE_TAG, Range, Work};
 use super::scan::Cursor;
-use crate::table::{PAGE_ROWS, in_batches, key_of};
+use crate::table::{PAGE_ROWS, key_of};
+use crate::worker::failures::try_each;
 use crate::{Chore, Counts, Error, Id};
 
 impl Directory {
     /// Deletes the entries of a range whose keys are absent.
     pub(crate) async fn remove_surplus(&self, range: &Range, counts: &Counts) -> Result<(), Error> {
         let mut cursor = Cursor::of_range(range);
+        let mut outcome = Ok(());
         while !cursor.is_finished() {
             let page = self.entries.page(&range.partition(), &mut cursor, PAGE_ROWS).await?;
-            in_batches(page.items, |entry| self.remove_if_surplus(entry, counts).boxed()).await?;
+            let remove = |entry| self.remove_if_surplus(entry, counts).boxed();
+            outcome = outcome.and(try_each(page.items, remove).await);
         }
-        Ok(())
+        outcome
     }
 
     async fn remove_if_surplus(&self, entry: Item, counts: &Counts) -> Result<(), Error> {
@@ -60,7 +63,7 @@ impl Directory {
                 || map.is_some_and(|map| map != view.root.map && Some(map) != next_map)
         });
         counts.add(Chore::SurplusEntry, listed.len() as u64);
-        in_batches(listed, |key| self.entries.set(key, None)).await.map(drop)
+        try_each(listed, |key| self.entries.set(key, None)).await
     }
 
     /// Writes the entries of those keys of the table that lack one.
@@ -69,7 +72,7 @@ impl Directory {
         listed: Vec<Key>,
         counts: &Counts,
     ) -> Result<(), Error> {
-        in_batches(listed, |key| self.restore_entry(key, counts).boxed()).await.map(drop)
+        try_each(listed, |key| self.restore_entry(key, counts).boxed()).await
     }
 
     async fn restore_entry(&self, key: Key, counts: &Counts) -> Result<(), Error> {
