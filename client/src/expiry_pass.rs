@@ -2,23 +2,33 @@
 //!
 //! Coordinators derive the expiry of each item that they write from the schema. The pass reads the table, and asks them to
 //! derive it again wherever it differs. Any client may make the pass at any time, also several at once.
+//!
+//! No item depends on the pass to stay: see [`TableSchema::doubts_expiries_after`]. A majority of each key's replicas is enough to
+//! clear [`TableSchema::is_expiry_pending`], but the doubt ends only when all replicas were read.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use quoit_items::Item;
+use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::schema::ItemRules;
-use quoit_ring::{ClusterRecord, TableId, TableSchema};
+use quoit_ring::{Level, TableId, TableSchema, VnodeIndex};
 
+use crate::rules::Followers;
 use crate::{
-    Client, Edit, EditError, Key, Pages, Profile, ReadError, Table, TableChangeError, TableError,
+    Client, Edit, EditError, Key, Profile, ReadError, Table, TableChangeError, TableError,
     Throttling, WriteError,
 };
 
 /// Maximum number of edits that a pass has in flight. It is small, so that the pass leaves room for other requests.
 const EDITS_IN_FLIGHT: usize = 16;
 
-/// Pauses before a failed page or edit is tried again, in milliseconds. A pass that gives up has to read the table again.
+/// How long the members may take to say that they follow the schema.
+const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
+/// Pauses before [`Client::settle_expiry`] tries the virtual nodes again that have failed, in milliseconds.
 const RETRY_PAUSES_MS: [u64; 4] = [100, 1_000, 5_000, 15_000];
 /// How often the end of a pass is proposed while other changes of the schema come first.
 const END_TRIES_MAX: u32 = 8;
@@ -45,6 +55,19 @@ pub enum SettleExpiryError {
     MembersBehind,
 }
 
+/// A pass over one table, which knows the virtual nodes that it has finished.
+#[derive(Debug)]
+pub struct ExpiryPass {
+    table: Table,
+    schema: TableSchema,
+    /// The virtual nodes whose items are not corrected on a majority of their replicas.
+    pending: BTreeSet<u32>,
+    /// The virtual nodes in which some replica may have an outdated expiry.
+    doubted: BTreeSet<u32>,
+    read: u64,
+    corrected: u64,
+}
+
 impl Client {
     /// Gives all items of a table the expiry that follows from its schema, and then clears
     /// [`TableSchema::is_expiry_pending`]. Does nothing unless that is set. Returns the number of corrected items.
@@ -62,78 +85,169 @@ impl Client {
     pub async fn settle_expiry_with_progress(
         &self,
         name: &str,
-        on_progress: impl FnMut(u64),
+        mut on_progress: impl FnMut(u64),
     ) -> Result<u64, SettleExpiryError> {
-        let table =
-            self.table(name).await?.with_profile(&Profile::new().throttling(Throttling::Exempt));
-        let Some(schema) = table.schema().filter(|schema| schema.is_expiry_pending) else {
+        let pass = ExpiryPass::of(&self.table(name).await?);
+        let Some(mut pass) = pass.filter(|pass| pass.schema.is_expiry_pending) else {
             return Ok(0);
         };
-        // This must hold before the items are read. Otherwise an item could be written by the earlier schema after the pass
-        // has gone by.
-        let is_followed = self.is_followed(&self.record(), &table).await;
-        let corrected = correct_items(&table, schema, on_progress).await?;
-        if !is_followed {
-            return Err(SettleExpiryError::MembersBehind);
+        let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
+        loop {
+            match (pass.advance(&mut on_progress).await, pauses_ms.next()) {
+                // The nodes read the remaining replicas when they can.
+                (Err(_), _) if !pass.schema.is_expiry_pending => return Ok(pass.corrected),
+                (Err(error), Some(pause_ms)) if error.may_pass() => {
+                    tokio::time::sleep(Duration::from_millis(pause_ms)).await
+                }
+                (outcome, _) => return outcome.map(|()| pass.corrected),
+            }
         }
-        self.end_pass(table.definition.id, schema.clone()).await?;
-        Ok(corrected)
+    }
+
+    /// Whether no member is of an earlier release. The pages of such a node lack the items whose outdated expiry has passed.
+    async fn is_upgraded(&self) -> bool {
+        let asked = Vec::from_iter(self.record().members.iter().map(|it| self.status(it.id)));
+        let statuses = join_all(asked).await;
+        statuses.into_iter().all(|status| {
+            status.is_ok_and(|it| it.counters.iter().any(|(name, _)| name == DOUBTS_EXPIRIES))
+        })
     }
 
     /// Notes that the pass for this schema has ended. The pass stays valid if other parts of the schema have changed.
     async fn end_pass(
         &self,
         table: TableId,
-        mut schema: TableSchema,
+        passed: &TableSchema,
+        has_read_all_replicas: bool,
     ) -> Result<(), SettleExpiryError> {
         for _ in 0..END_TRIES_MAX {
-            schema.is_expiry_pending = false;
-            match self.set_schema(table, schema.clone()).await {
-                Err(TableChangeError::SchemaChanged) => {}
+            let record = self.record();
+            let held = record.table_by_id(table).and_then(|table| table.schema.as_deref());
+            let Some(held) = held.filter(|held| held.has_expiry_of(passed)) else { break };
+            let mut schema = held.clone();
+            schema.end_expiry_pass(has_read_all_replicas);
+            if schema == *held {
+                return Ok(());
+            }
+            match self.set_schema(table, schema).await {
+                Err(TableChangeError::SchemaChanged) => self.refresh_record().await?,
                 ended => return Ok(ended.map(drop)?),
-            }
-            let record = self.refresh_record().await?;
-            match record.table_by_id(table).and_then(|table| table.schema.as_deref()) {
-                Some(newer) if newer.expiry_version != schema.expiry_version => break,
-                Some(newer) if !newer.is_expiry_pending => return Ok(()),
-                Some(newer) => schema = newer.clone(),
-                None => break,
-            }
+            };
         }
         Err(TableChangeError::SchemaChanged.into())
     }
+}
 
-    /// Whether the members that may follow an older record than this one are no majority of any key's replicas.
-    async fn is_followed(&self, record: &ClusterRecord, table: &Table) -> bool {
-        let ask = async |node| match self.status(node).await {
-            Ok(status) if status.epoch >= record.epoch => None,
-            Ok(_) | Err(_) => Some(node),
-        };
-        let nodes: Vec<_> = record.members.iter().map(|member| member.id).collect();
-        let answers = stream::iter(nodes).map(ask).buffer_unordered(EDITS_IN_FLIGHT);
-        let behind: Vec<_> = answers.collect().await;
-        // While the table's N changes, this record shows only some of its replicas.
-        if record.table_by_id(table.definition.id).is_some_and(|table| table.is_rescaled) {
-            return behind.iter().all(Option::is_none);
+impl SettleExpiryError {
+    /// Whether the error may concern only some keys, or only this moment.
+    fn may_pass(&self) -> bool {
+        match self {
+            Self::Read(error) => !matches!(
+                error,
+                ReadError::UnknownTable { .. } | ReadError::Forbidden { .. } | ReadError::Closed
+            ),
+            Self::Edit(EditError::Write(error)) => !matches!(
+                error,
+                WriteError::UnknownTable { .. } | WriteError::Forbidden { .. } | WriteError::Closed
+            ),
+            Self::Edit(_) => true,
+            Self::Table(_) | Self::Schema(_) | Self::MembersBehind => false,
         }
-        let placement = table.definition.placement();
-        record.vnodes.all().all(|vnode| {
-            let replicas = record.primaries(vnode, placement);
-            let count = replicas.filter(|node| behind.contains(&Some(*node))).count();
-            2 * count <= record.replica_count(vnode, placement)
-        })
     }
 }
 
-async fn correct_items(
-    table: &Table,
-    schema: &TableSchema,
-    mut on_progress: impl FnMut(u64),
-) -> Result<u64, SettleExpiryError> {
-    let rules = ItemRules::of(schema);
-    let (mut pages, mut read, mut corrected) = (table.export(), 0, 0);
-    while let Some(items) = next_page(&mut pages).await? {
-        read += items.len() as u64;
+impl ExpiryPass {
+    /// The pass that a table needs, if any.
+    pub fn of(table: &Table) -> Option<Self> {
+        let schema = table.schema().filter(|schema| schema.needs_expiry_pass())?.clone();
+        let vnodes = table.driver.record().vnodes.get();
+        let all_if = |is_needed: bool| (0..vnodes).filter(|_| is_needed).collect();
+        Some(Self {
+            table: table.with_profile(&Profile::new().throttling(Throttling::Exempt)),
+            pending: all_if(schema.is_expiry_pending),
+            doubted: all_if(schema.doubts_expiries_after().is_some()),
+            schema,
+            read: 0,
+            corrected: 0,
+        })
+    }
+
+    /// Tries each virtual node that is left, and notes in the schema what is finished.
+    ///
+    /// # Errors
+    /// The first reason for which work is left. The next call does only that work.
+    pub async fn advance(
+        &mut self,
+        on_progress: &mut impl FnMut(u64),
+    ) -> Result<(), SettleExpiryError> {
+        let client = Client::of_table(&self.table);
+        let record = client.record();
+        let id = self.table.definition.id;
+        // This comes before the items are read. Otherwise an item could be written by the earlier schema after the pass has gone by.
+        let mut followers = Followers::of(&client, &record);
+        let mut of_all = Ok(());
+        if followers.wait(MEMBERS_PATIENCE, Followers::are_all).await
+            && !self.doubted.is_empty()
+            && client.is_upgraded().await
+        {
+            of_all = self.correct(self.doubted.clone(), Level::All, on_progress).await;
+        }
+        let mut ready = self.pending.clone();
+        ready.retain(|vnode| followers.prevail_in(id, VnodeIndex(*vnode)));
+        self.correct(ready, Level::Quorum, on_progress).await?;
+        if self.pending.is_empty() {
+            client.end_pass(id, &self.schema, self.doubted.is_empty()).await?;
+            self.schema.is_expiry_pending = false;
+        }
+        of_all?;
+        let is_finished = self.pending.is_empty() && self.doubted.is_empty();
+        if is_finished { Ok(()) } else { Err(SettleExpiryError::MembersBehind) }
+    }
+
+    /// Corrects the items of these virtual nodes. Goes on after an error, and returns the first one.
+    async fn correct(
+        &mut self,
+        mut vnodes: BTreeSet<u32>,
+        level: Level,
+        on_progress: &mut impl FnMut(u64),
+    ) -> Result<(), SettleExpiryError> {
+        let mut outcome = Ok(());
+        while let Some(mut run) = first_run(&vnodes) {
+            let mut pages = self.table.clone().with_read_level(level).export_vnodes(run.clone());
+            let mut failed = BTreeSet::new();
+            while let Some(page) = pages.next().await.transpose() {
+                let items = match page.map_err(SettleExpiryError::from) {
+                    Ok(items) => items,
+                    Err(error) if !error.may_pass() => return Err(error),
+                    Err(error) => {
+                        let vnode = pages.finished_vnodes().map_or(run.start, |last| last.0 + 1);
+                        failed.insert(vnode);
+                        run.end = vnode + 1;
+                        outcome = outcome.and(Err(error));
+                        break;
+                    }
+                };
+                for (key, error) in self.renew(items).await {
+                    failed.insert(self.table.vnode_of(&key.partition).0);
+                    outcome = outcome.and(Err(error.into()));
+                }
+                on_progress(self.read);
+            }
+            vnodes = vnodes.split_off(&run.end);
+            for vnode in run.filter(|vnode| !failed.contains(vnode)) {
+                self.pending.remove(&vnode);
+                if level == Level::All {
+                    self.doubted.remove(&vnode);
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Has the expiry of these items derived again where it differs. Returns the failures.
+    async fn renew(&mut self, items: Vec<crate::Item>) -> Vec<(Key, EditError)> {
+        self.read += items.len() as u64;
+        let rules = ItemRules::of(&self.schema);
         let is_wrong = |value: &crate::Value| {
             // Times more than five years ago mean no expiry. Judged at the time of the write, an item is asked for once too
             // often at worst: its coordinator judges by the present time.
@@ -143,45 +257,20 @@ async fn correct_items(
         };
         let wrong = items.into_iter().filter(|item| item.siblings.iter().any(is_wrong));
         let keys: Vec<_> = wrong.map(|item| item.key).collect();
-        corrected += keys.len() as u64;
-        let edits = stream::iter(keys).map(|key| renew(table, key));
-        edits.buffer_unordered(EDITS_IN_FLIGHT).try_collect::<()>().await?;
-        on_progress(read);
+        let edits = stream::iter(keys).map(|key| failure_of_renewal(&self.table, key));
+        let failures: Vec<_> = edits.buffer_unordered(EDITS_IN_FLIGHT).collect().await;
+        self.corrected += failures.iter().filter(|it| it.is_none()).count() as u64;
+        failures.into_iter().flatten().collect()
     }
-    Ok(corrected)
 }
 
-async fn next_page(pages: &mut Pages) -> Result<Option<Vec<crate::Item>>, ReadError> {
-    for pause_ms in RETRY_PAUSES_MS {
-        match pages.next().await {
-            Err(
-                ReadError::Unavailable { .. }
-                | ReadError::Timeout { .. }
-                | ReadError::Overloaded { .. }
-                | ReadError::Refused { .. },
-            ) => {
-                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            }
-            other => return other,
-        }
-    }
-    pages.next().await
+/// The first adjacent virtual nodes of a set.
+fn first_run(vnodes: &BTreeSet<u32>) -> Option<Range<u32>> {
+    let first = *vnodes.first()?;
+    Some(first..(first..u32::MAX).find(|vnode| !vnodes.contains(vnode))?)
 }
 
-async fn renew(table: &Table, key: Key) -> Result<(), EditError> {
-    let edit = Edit::renew_expiry();
-    for pause_ms in RETRY_PAUSES_MS {
-        match table.edit(&key, &edit).await {
-            Ok(_) => return Ok(()),
-            Err(
-                error @ EditError::Write(
-                    WriteError::UnknownTable { .. }
-                    | WriteError::Forbidden { .. }
-                    | WriteError::Closed,
-                ),
-            ) => return Err(error),
-            Err(_) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
-        }
-    }
-    table.edit(key, &edit).await.map(drop)
+async fn failure_of_renewal(table: &Table, key: Key) -> Option<(Key, EditError)> {
+    let error = table.edit(&key, &Edit::renew_expiry()).await.err()?;
+    Some((key, error))
 }

@@ -106,6 +106,8 @@ mod partition;
 mod profile;
 mod quota;
 mod resolve;
+#[doc(hidden)]
+pub mod rules;
 mod schema;
 mod service;
 mod session;

@@ -262,7 +262,11 @@ impl Bucket {
         let (table, since) = (self.definition().id, client.record().epoch);
         let change =
             TableChange::ConfigureBucket { name, table, setting: setting.to_owned(), text, since };
-        client.change_tables(self.name(), change).await
+        let record = client.change_tables(self.name(), change).await?;
+        if setting == crate::rules::LIFECYCLE_SETTING {
+            client.outlast_earlier_rules(&record, table).await?;
+        }
+        Ok(record)
     }
 
     /// Whether a deletion has closed the bucket, and has stopped before it could drop it.

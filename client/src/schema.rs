@@ -65,8 +65,8 @@ impl Client {
     /// Replaces the schema of a table. `schema` is a changed copy of the table's present one: its
     /// [`version`](TableSchema::version) says which one it replaces. The name and the keys cannot change.
     ///
-    /// If the expiry attribute changes, the nodes set [`TableSchema::is_expiry_pending`]. The DynamoDB endpoint of some node
-    /// then corrects the existing items. Without any endpoint, call [`Client::settle_expiry`].
+    /// If the expiry attribute changes, the nodes set [`TableSchema::is_expiry_pending`]. Once this call has returned, no item
+    /// expires by the earlier attribute. A node corrects the existing items; [`Client::settle_expiry`] does that at once.
     ///
     /// # Errors
     /// See [`TableChangeError`]. It is [`TableChangeError::SchemaChanged`] if the table has another version.
@@ -90,7 +90,12 @@ impl Client {
         schema.changed_by = random_id();
         let schema = Box::new(schema);
         let change = TableChange::SetSchema { name: name.clone(), table, schema, tracking, since };
-        self.change_tables(&name, change).await
+        let record = self.change_tables(&name, change).await?;
+        let changed = record.table_by_id(table).and_then(|table| table.schema.as_deref());
+        if changed.is_some_and(|it| it.is_expiry_pending && it.doubts_expiries_after().is_some()) {
+            self.outlast_earlier_rules(&record, table).await?;
+        }
+        Ok(record)
     }
 
     /// N and the numbers of the datacenters, as the nodes want them.

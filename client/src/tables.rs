@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quoit_protocol::TableChange;
 use quoit_ring::{ClusterRecord, TableAlteration, TableOptions};
 
+use crate::rules::{Followers, LEASE};
 use crate::{Client, TableChangeError};
 
 impl Client {
@@ -132,6 +133,23 @@ impl Client {
             let altered = table.altered(alteration.apply(&table.options));
             altered.check(record.members.len()).map_err(TableChangeError::Options)?;
         }
-        self.change_tables(name, TableChange::Alter { name: name.to_owned(), alteration }).await
+        // An unchanged time to live counts too, because the call may repeat one that was not confirmed.
+        let is_shortened = record.table(name).is_some_and(|table| {
+            alteration.apply(&table.options).ttl_ms.unwrap_or(u64::MAX)
+                < table.options.ttl_ms.unwrap_or(u64::MAX)
+        });
+        let needs_all = alteration.ttl.is_some() && !is_shortened;
+        let record = self
+            .change_tables(name, TableChange::Alter { name: name.to_owned(), alteration })
+            .await?;
+        if needs_all {
+            // A member that is cut off goes on taking writes at low levels, with the default that it knows.
+            let mut followers = Followers::of(self, &record);
+            followers.wait(LEASE, Followers::are_all).await;
+            if let Some(node) = followers.straggler() {
+                return Err(TableChangeError::Unconfirmed { node });
+            }
+        }
+        Ok(record)
     }
 }

@@ -1,4 +1,4 @@
-//! Runs the workers of ordered tables, buckets and volumes, the lifecycle rules of buckets, and the
+//! Runs the workers of ordered tables, buckets and volumes, the lifecycle rules of buckets, the expiry passes, and the
 //! measurement of sizes for quotas.
 //!
 //! A node works for a table if it is the first replica of the table's name that it believes to be up. Nodes may disagree about that for a
@@ -7,6 +7,8 @@
 //! A cluster without such tables pays nothing: the gateway's client does not even connect.
 
 mod coding;
+mod problems;
+mod rules;
 mod sizes;
 mod volumes;
 
@@ -14,20 +16,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_client::objects::{Bucket, Chore, Counts, DELETION_SETTING, ObjectError, Worker};
+use quoit_client::objects::{Chore, Counts, DELETION_SETTING, ObjectError, Worker};
 use quoit_client::{Client, Profile, Table, TableId, Throttling};
 use quoit_gateway::{Gateway, TableDefinition};
 use quoit_ring::NodeId;
-use quoit_s3::lifecycle;
 use quoit_server::metrics::Metrics;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
+
+use self::problems::Problems;
 
 /// Pause between two looks at the tables and the members.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest pause between two applications of a bucket's lifecycle rules. It is 24 grace periods if those are shorter.
-const LIFECYCLE_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 /// Operators name targets in `[log] level`, where `quoit_node` stands for the whole node.
 const LOG_TARGET: &str = "quoit_node::workers";
 
@@ -36,6 +37,7 @@ pub(crate) struct Workers {
     node: NodeId,
     metrics: Arc<Metrics>,
     counts: Arc<Counts>,
+    problems: Problems,
 }
 
 /// The tasks that work, each with the definition of its table. Dropping this value ends them.
@@ -51,7 +53,7 @@ struct Running {
 
 impl Workers {
     pub(crate) fn new(node: NodeId, metrics: Arc<Metrics>) -> Self {
-        Self { node, metrics, counts: Arc::default() }
+        Self { node, metrics, counts: Arc::default(), problems: Problems::default() }
     }
 
     /// Works until the future is dropped.
@@ -76,6 +78,7 @@ impl Workers {
             for (chore, name) in Chore::ALL {
                 self.metrics.set_chores(name, self.counts.get(chore));
             }
+            self.metrics.set_job_problems(self.problems.lasting(Instant::now()));
             sleep(LOOK_PAUSE).await;
         }
     }
@@ -89,18 +92,28 @@ impl Workers {
         };
         let is_own = |table: &TableDefinition| {
             let vnode = record.vnodes.vnode_of(record.token(table.name.as_bytes()));
-            table.has_companions()
-                && record.primaries(vnode, table.placement()).find(is_up) == Some(self.node)
+            // If all replicas of the name are away, most keys of the table may still need their work.
+            let stand_ins = record.members.iter().map(|member| member.id);
+            (table.has_companions()
+                || table.schema.as_ref().is_some_and(|it| it.needs_expiry_pass()))
+                && record.primaries(vnode, table.placement()).chain(stand_ins).find(is_up)
+                    == Some(self.node)
         };
         while running.tasks.try_join_next().is_some() {}
-        let coder = coding::run(client.clone(), self.node, Arc::clone(&self.counts));
+        let coder =
+            coding::run(client.clone(), self.node, Arc::clone(&self.counts), self.problems.clone());
         keep_one(&mut running.coding, (record.fragment_seats() > 0).then_some(coder));
         let measures = record.tables.iter().any(|table| table.quota.bytes_max.is_some())
             && record.members.iter().map(|member| member.id).find(is_up) == Some(self.node);
-        keep_one(&mut running.sizes, measures.then(|| sizes::run(client.clone())));
+        keep_one(
+            &mut running.sizes,
+            measures.then(|| sizes::run(client.clone(), self.problems.clone())),
+        );
         running.tables.retain(|id, (definition, task)| {
             let stays = !task.is_finished()
-                && record.table_by_id(*id).is_some_and(|it| it == definition && is_own(it));
+                && record
+                    .table_by_id(*id)
+                    .is_some_and(|it| has_same_work(it, definition) && is_own(it));
             if !stays {
                 task.abort();
             }
@@ -108,31 +121,48 @@ impl Workers {
         });
         for definition in record.tables.iter().filter(|it| is_own(it)) {
             if !running.tables.contains_key(&definition.id) {
-                let table = client
-                    .table_now(&definition.name)
-                    .await
-                    .ok()
-                    .filter(|it| it.definition() == definition)?
-                    .with_profile(&Profile::new().throttling(Throttling::Exempt));
-                let (worker, client, gateway, counts) = (
-                    table.worker(Arc::clone(&self.counts)),
-                    client.clone(),
-                    gateway.clone(),
-                    Arc::clone(&self.counts),
-                );
-                let task = running.tasks.spawn(async move {
-                    let Some(worker) = worker else {
-                        return volumes::run(&client, &table, &gateway, &counts).await;
-                    };
-                    tokio::select! {
-                        () = work(worker, &client, &table) => {}
-                        () = follow_lifecycle(&table, &gateway, &counts) => {}
-                    }
-                });
+                let table = client.table_now(&definition.name).await.ok();
+                let Some(table) = table.filter(|it| it.definition() == definition) else {
+                    continue;
+                };
+                let task =
+                    running.tasks.spawn(self.task_of(&table, client.clone(), gateway.clone()));
                 running.tables.insert(definition.id, (definition.clone(), task));
             }
         }
         Some(())
+    }
+
+    /// All work for one table.
+    fn task_of(
+        &self,
+        table: &Table,
+        client: Client,
+        gateway: Gateway,
+    ) -> impl Future<Output = ()> + use<> {
+        let table = table.with_profile(&Profile::new().throttling(Throttling::Exempt));
+        let counts = Arc::clone(&self.counts);
+        let problems = self.problems.clone();
+        async move {
+            if table.schema().is_some() {
+                return rules::correct_expiry(&table, &problems).await;
+            }
+            let Some(worker) = table.worker(Arc::clone(&counts)) else {
+                return volumes::run(&client, &table, &gateway, &counts, &problems).await;
+            };
+            tokio::select! {
+                () = work(worker, &client, &table, &problems) => {}
+                () = rules::follow_lifecycle(&table, &gateway, &counts, &problems) => {}
+            }
+        }
+    }
+}
+
+/// Whether the task for one definition of a table may go on under another one. An expiry pass would otherwise lose its position.
+fn has_same_work(one: &TableDefinition, other: &TableDefinition) -> bool {
+    match (&one.schema, &other.schema) {
+        (Some(one), Some(other)) => one.has_expiry_of(other),
+        _ => one == other,
     }
 }
 
@@ -146,7 +176,8 @@ fn keep_one(running: &mut JoinSet<()>, wanted: Option<impl Future<Output = ()> +
     }
 }
 
-async fn work(mut worker: Worker, client: &Client, table: &Table) {
+async fn work(mut worker: Worker, client: &Client, table: &Table, problems: &Problems) {
+    let report = problems.report(format!("a part of the table {} is not tidied", table.name()));
     let is_being_deleted = table
         .definition()
         .bucket
@@ -154,38 +185,13 @@ async fn work(mut worker: Worker, client: &Client, table: &Table) {
         .is_some_and(|it| it.settings.contains_key(DELETION_SETTING));
     loop {
         match worker.tick(&client.record()).await {
-            Ok(()) => {}
             // The client that has closed the bucket may have stopped before it could drop it.
             Err(ObjectError::Dropped) if is_being_deleted => {
                 return drop(client.drop_exactly(table.definition()).await);
             }
             Err(ObjectError::Dropped) => {}
-            Err(error) if error.is_transient() => {
-                tracing::debug!(target: LOG_TARGET, table = table.name(), %error, "the worker is delayed")
-            }
-            Err(error) => {
-                tracing::warn!(target: LOG_TARGET, table = table.name(), %error, "the worker cannot go on")
-            }
+            outcome => report.note(&outcome),
         }
         sleep(Duration::from_millis(worker.tick_ms())).await;
-    }
-}
-
-/// Never ends. A change of the rules is one of the table's definition, and so starts the task again.
-async fn follow_lifecycle(table: &Table, gateway: &Gateway, counts: &Counts) {
-    let (Ok(bucket), Some(options)) = (Bucket::try_from(table.clone()), &table.definition().bucket)
-    else {
-        return std::future::pending().await;
-    };
-    let grace = Duration::from_millis(options.grace_ms);
-    loop {
-        let outcome = lifecycle::apply(&bucket, gateway.host().corrected_clock(), &|| {
-            counts.add(Chore::Expiry, 1)
-        })
-        .await;
-        if let Err(error) = &outcome {
-            tracing::warn!(target: LOG_TARGET, bucket = bucket.name(), %error, "the lifecycle rules are applied again later");
-        }
-        sleep(LIFECYCLE_PAUSE_MAX.min(if outcome.is_ok() { 24 * grace } else { grace })).await;
     }
 }

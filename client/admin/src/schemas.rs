@@ -144,8 +144,8 @@ impl NewItemTable {
     }
 }
 
-/// Gives a table with a schema another expiry attribute, or none. Existing items keep their expiry until a pass has
-/// corrected it: see [`Client::settle_expiry`].
+/// Gives a table with a schema another expiry attribute, or none. Existing items expire by a new attribute once a pass has
+/// corrected them: see [`Client::settle_expiry`].
 ///
 /// # Errors
 /// [`TableChangeError::UnknownTable`] if no table with a schema has this stored name.
@@ -159,7 +159,8 @@ pub async fn set_expiry_attribute(
         let found = record.table(name).and_then(|it| Some((it.id, it.schema.as_deref()?.clone())));
         let (id, mut schema) =
             found.ok_or_else(|| TableChangeError::UnknownTable { table: name.to_owned() })?;
-        if schema.expiry_attribute.as_deref() == attribute {
+        // An earlier call may have ended before all nodes had stopped following the earlier attribute.
+        if schema.expiry_attribute.as_deref() == attribute && !schema.is_expiry_pending {
             return Ok(record);
         }
         schema.expiry_attribute = attribute.map(str::to_owned);

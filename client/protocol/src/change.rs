@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::{Epoch, HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::expiry::{self, Expiry};
@@ -23,6 +23,15 @@ pub const CHANGES_SINCE: u16 = 6;
 pub const EXACT_CHANGES_SINCE: u16 = 7;
 /// The oldest client protocol with ordered tables and buckets.
 pub const ORDERED_SINCE: u16 = 7;
+/// The oldest client protocol with contexts that are [bound to an epoch](bind_context).
+const BOUND_SINCE: u16 = 8;
+/// For how long a node deletes by the rules in its cluster record after a majority of the voters has last had no later record, in
+/// milliseconds. A client that ends a rule outwaits this time if members are away.
+pub const RULES_LEASE_MS: u64 = 3_000;
+/// The counter in the status of each node that doubts the expiries of an ended attribute. Nodes of earlier releases lack it.
+pub const DOUBTS_EXPIRIES: &str = "doubts_expiries";
+/// The first bytes of a context that is [bound to an epoch](bind_context). Nodes of earlier releases refuse such a context.
+const BOUND_CONTEXT: &[u8] = b"\xffepoch\xff\xff";
 
 /// Asks a node for its hybrid time, so that a change does not [begin](ChangeId::begun) long before it is sent. Answered
 /// by a [`RecordAnswer`](crate::RecordAnswer) without the record.
@@ -76,6 +85,20 @@ pub fn may_create(condition: &KeyCondition, action: &KeyAction) -> bool {
         && !matches!(condition, KeyCondition::Present | KeyCondition::Value(_))
 }
 
+/// A context that fits only while the cluster record of this epoch is in force. With it, a change that follows from a rule in that
+/// record is never made after the rule has ended, however long the change is delayed.
+pub fn bind_context(context: &[u8], epoch: Epoch) -> Bytes {
+    [BOUND_CONTEXT, &epoch.0.to_be_bytes(), context].concat().into()
+}
+
+/// The reverse of [`bind_context`]. Any other context stays as it is, and has no epoch.
+pub fn unbind_context(context: &Bytes) -> (Bytes, Option<Epoch>) {
+    match context.strip_prefix(BOUND_CONTEXT).and_then(<[u8]>::split_first_chunk) {
+        Some((epoch, rest)) => (context.slice_ref(rest), Some(Epoch(u64::from_be_bytes(*epoch)))),
+        None => (context.clone(), None),
+    }
+}
+
 impl ChangeKey {
     /// A change for a client's session, which fills in the head, the checksum of a value, and the id of a new change.
     /// `repeats` is the id of a change that has ended as unknown, and is to be made once at most.
@@ -112,7 +135,11 @@ impl Describe for ChangeKey {
             KeyAction::Keep => Label::Get,
         };
         Facts {
-            version_min: if self.is_listed { ORDERED_SINCE } else { self.action.version_min() },
+            version_min: match &self.condition {
+                KeyCondition::Context(context) if context.starts_with(BOUND_CONTEXT) => BOUND_SINCE,
+                _ if self.is_listed => ORDERED_SINCE,
+                _ => self.action.version_min(),
+            },
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Write(self.head.table),
             // Nodes recognise the change by its id.
@@ -309,6 +336,20 @@ impl From<Changed> for Written {
 mod tests {
     use super::*;
     use crate::message::decode;
+
+    #[test]
+    fn a_bound_context_has_its_epoch_unless_it_is_cut_before_the_context() {
+        let bound = bind_context(b"seen", Epoch(7));
+        assert_eq!(bound, b"\xffepoch\xff\xff\0\0\0\0\0\0\0\x07seen"[..]);
+        for cut in (0..=bound.len()).map(|length| bound.slice(..length)) {
+            let expected = if cut.len() < 16 {
+                (cut.clone(), None)
+            } else {
+                (cut.slice(16..), Some(Epoch(7)))
+            };
+            assert_eq!(unbind_context(&cut), expected);
+        }
+    }
 
     #[test]
     fn an_id_reads_back_as_it_was_written_and_other_texts_are_refused() {

@@ -77,6 +77,11 @@ impl Table {
         Pages::new(self.clone(), State::Export(Export::of_part(self, None, (part, parts), after)))
     }
 
+    /// As [`Table::export_after`], for a run of virtual nodes.
+    pub(crate) fn export_vnodes(&self, vnodes: Range<u32>) -> Pages {
+        Pages::new(self.clone(), State::Export(Export::new(vnodes, true)))
+    }
+
     /// The part in which [`Table::export_part`] returns the items of a partition key, if there are `parts` parts.
     pub fn part_of(&self, partition: &[u8], parts: u32) -> u32 {
         part_with(self.vnode_of(partition), parts, self.driver.record().vnodes)

@@ -27,7 +27,7 @@ use quoit_storage::engine::Direction;
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
 use crate::cluster::Cluster;
-use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::expiry::{ValueExpiry, rules};
 use crate::coordinator::operation::{OperationId, Origin, Routing, not_done};
 use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::ReadParts;
@@ -44,7 +44,7 @@ pub(crate) use registers::{
     KeyMessage, admit_register, coordinated_routing, forwarded_head, no_conditions_in,
     route_rebuild,
 };
-use replicas::{level_of, primaries_tally, strict_tally, tally_of};
+use replicas::{export_level, level_of, primaries_tally, strict_tally, tally_of};
 pub(crate) use replicas::{rebuild_required, reroute, reroute_scan, reroute_write};
 pub(crate) use transactions::admit_call;
 use values::{adopt_context_time, content_of, open_context, verify_reachable};
@@ -266,6 +266,10 @@ fn route(
     turn: &mut Turn<'_>,
 ) -> Result<RoutedWrite, Failure> {
     let Admitted { options, routing, deadline } = admit(head, turn)?;
+    if options.ttl_ms.is_some() && !is_task && rules::is_catching_up(turn) {
+        let reason = "this node may have missed a change of the table's time to live: ask another, or try again";
+        return Err(not_done(FailureCode::NotServing, reason));
+    }
     let level = level_of(head.level.unwrap_or(options.write_level), &options);
     let stored_key = match is_task {
         true => held_key_of(routing, key, turn.cluster)?,
@@ -370,7 +374,7 @@ pub(crate) fn admit_export(
     turn: &mut Turn<'_>,
 ) -> Result<ScanParts, Failure> {
     let Admitted { options, routing, deadline } = admit(&export.head, turn)?;
-    let level = level_of(export.head.level.unwrap_or(options.read_level), &options);
+    let level = export_level(export.head.level, routing, &options, turn.cluster);
     let tally = strict_tally(routing, &options, level, turn.cluster)?;
     let (first, to) = vnode_range(turn.cluster.record()?.vnodes, routing.vnode);
     let from = match &export.after {
@@ -425,8 +429,7 @@ pub(crate) fn settled_tally(
 ) -> Option<Tally> {
     let record = cluster.record().ok().filter(|it| it.joint_move(routing.vnode).is_none())?;
     let options = &record.table_by_id(routing.table)?.options;
-    strict_tally(routing, options, level_of(level.unwrap_or(options.read_level), options), cluster)
-        .ok()
+    strict_tally(routing, options, export_level(level, routing, options, cluster), cluster).ok()
 }
 
 /// The answer to a client's `Hello`.

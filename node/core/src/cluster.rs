@@ -55,8 +55,18 @@ pub(crate) struct Process {
     /// Whether the node is about to stop: it finishes operations and begins none.
     pub(crate) draining: bool,
     pub(crate) next_ping: Instant,
+    /// When the process has last continued after a pause.
+    pub(crate) resumed: Option<Instant>,
     /// Whether a [`StorageRequest::Durable`](crate::StorageRequest::Durable) is unanswered. Pings report its result.
     pub(crate) durable_asked: bool,
+}
+
+impl Process {
+    /// When the process has last continued after a pause, which may be now. Pings that are long overdue show a pause.
+    pub(crate) fn last_resumed(&self, now: Instant) -> Option<Instant> {
+        const OVERDUE_MS: u64 = 1_000;
+        (now > self.next_ping.plus_ms(OVERDUE_MS)).then_some(now).or(self.resumed)
+    }
 }
 
 impl Cluster {
@@ -73,6 +83,7 @@ impl Cluster {
             was_ready: false,
             draining: false,
             next_ping: now,
+            resumed: None,
             durable_asked: false,
         };
         let liveness = Liveness::default();

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::attempt;
 use crate::error::{Error, refuse_if};
-use crate::expiry::ExpiryPasses;
 use crate::model::has_name_pattern;
 use crate::table_name::TableName;
 use crate::tables::Deletions;
@@ -32,7 +31,6 @@ const REGION_DEFAULT: &str = "us-east-1";
 pub(crate) struct Shared {
     pub(crate) calls: Calls,
     pub(crate) deletions: Deletions,
-    pub(crate) expiry: ExpiryPasses,
 }
 
 /// The circumstances of one request.

@@ -17,7 +17,6 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::attempt;
 use crate::context::{Context, Shared};
 use crate::error::{Error, Kind};
-use crate::expiry::ExpiryPasses;
 use crate::operation::Entry;
 use crate::reply::{self, Reply};
 use crate::tables::Deletions;
@@ -51,7 +50,7 @@ impl DynamoDb {
     /// The endpoint of `node`. Unless `is_enabled`, it only tells clients how to enable it.
     pub fn new(node: NodeId, is_enabled: bool) -> Self {
         let (calls, deletions) = (Calls::default(), Deletions::default());
-        let shared = Shared { calls, deletions, expiry: ExpiryPasses::new(node) };
+        let shared = Shared { calls, deletions };
         let request_prefix = RandomState::new().hash_one(node);
         Self { is_enabled, shared, request_prefix, request_count: AtomicU64::new(0) }
     }
@@ -154,11 +153,7 @@ impl Endpoint for DynamoDb {
         holding(reply::response(result, request_id), progress.permit)
     }
 
-    async fn run_in_background(&self, gateway: &Gateway) {
-        if self.is_enabled {
-            self.shared.expiry.run(gateway).await;
-        }
-    }
+    async fn run_in_background(&self, _: &Gateway) {}
 }
 
 /// Converts the failure of an attempt that is certainly not done, if an earlier attempt of its call may be done. The client

@@ -37,7 +37,6 @@ mod context;
 pub mod decoding;
 mod endpoint;
 mod error;
-mod expiry;
 mod index;
 mod items;
 mod model;

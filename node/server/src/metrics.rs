@@ -119,6 +119,7 @@ pub struct Metrics {
     datacenters: DatacenterSeries,
     spans: Spans,
     apis: ApiSeries,
+    job_problems: tokio::sync::watch::Sender<Vec<String>>,
     backups: BackupSeries,
     recent: Recent,
 }
@@ -185,6 +186,7 @@ impl Metrics {
             tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
+            job_problems: Default::default(),
             apis: ApiSeries::new(&mut registry),
             backups: BackupSeries::new(&mut registry),
             registry,
@@ -268,6 +270,15 @@ impl Metrics {
     /// Sets how often the workers of ordered tables and buckets have done a chore since the start of the node.
     pub fn set_chores(&self, chore: &'static str, total: u64) {
         self.apis.set_chores(chore, total);
+    }
+
+    /// Sets what the node's status says about background jobs that fail.
+    pub fn set_job_problems(&self, problems: Vec<String>) {
+        self.job_problems.send_replace(problems);
+    }
+
+    pub(crate) fn job_problems(&self) -> Vec<String> {
+        self.job_problems.borrow().clone()
     }
 
     /// Adds the number of siblings that a read of one key has found.

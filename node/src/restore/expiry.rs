@@ -2,14 +2,14 @@
 //!
 //! A value keeps the expiry with which it was stored. But the items of a table with a schema expire by the attribute of the
 //! table that takes them. If this attribute is not the one that their stored expiries follow, the stored expiry only says
-//! whether an item was live when the snapshot was made.
+//! whether an item was live when the snapshot was made. It does not even say that if its attribute had ended before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quoit_client::items::Item;
 use quoit_client::{Expiry, ItemRules};
-use quoit_ring::{HybridTime, Table, TableId, TableSchema};
+use quoit_ring::{HybridTime, Table, TableId, TableSchema, WallTime};
 use quoit_storage::version::Version;
 
 /// The rules of expiry for the tables of a snapshot.
@@ -19,6 +19,8 @@ pub(super) struct Expiries {
     made: HybridTime,
     /// The schema by which the items of a table expire from now on, for the tables whose stored expiries may not follow it.
     renewed: BTreeMap<TableId, Arc<TableSchema>>,
+    /// [`TableSchema::doubts_expiries_after`] of the tables that have such a time in the snapshot.
+    doubted: BTreeMap<TableId, WallTime>,
 }
 
 impl Expiries {
@@ -27,18 +29,23 @@ impl Expiries {
         made: HybridTime,
         tables: impl IntoIterator<Item = (&'a Table, &'a Table)>,
     ) -> Self {
+        let mut doubted = BTreeMap::new();
         let renewed = tables.into_iter().filter_map(|(was, target)| {
             let (former, schema) = (was.schema.as_ref()?, target.schema.as_ref()?);
+            doubted.extend(former.doubts_expiries_after().map(|time| (was.id, time)));
             let differs =
-                former.is_expiry_pending || former.expiry_attribute != schema.expiry_attribute;
+                former.needs_expiry_pass() || former.expiry_attribute != schema.expiry_attribute;
             differs.then(|| (was.id, Arc::clone(schema)))
         });
-        Self { made, renewed: renewed.collect() }
+        Self { made, renewed: renewed.collect(), doubted }
     }
 
     /// Whether a version is a value that may still be live. [`Expiries::of`] decides, once its bytes are read.
     pub(super) fn may_be_live(&self, table: TableId, version: &Version, now: HybridTime) -> bool {
-        version.is_live(if self.needs_bytes(table) { self.made.min(now) } else { now })
+        let end = version.expires.map(|time| time.max(version.dot.time).wall());
+        let is_in_doubt = self.doubted.get(&table).is_some_and(|after| end > Some(*after));
+        is_in_doubt
+            || version.is_live(if self.needs_bytes(table) { self.made.min(now) } else { now })
     }
 
     /// Whether the values of a table expire by their contents, and not as they were stored.
@@ -68,7 +75,7 @@ impl Expiries {
 
 #[cfg(test)]
 mod tests {
-    use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableOptions, WallTime};
+    use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableOptions};
     use quoit_storage::version::{Actor, Content, Dot};
 
     use super::*;
@@ -112,5 +119,14 @@ mod tests {
             "its pass had not ended"
         );
         assert_eq!(restored(soon(), None, 50), None, "it had expired before the snapshot");
+        let mut ended = TableSchema::clone(&table(None, false).schema.unwrap());
+        ended.succeed(&soon().schema.unwrap(), at(40).wall());
+        let ended = Table { schema: Some(Arc::new(ended)), ..soon() };
+        assert_eq!(
+            restored(ended.clone(), None, 50),
+            Some(Expiry::Never),
+            "expiry was off by then"
+        );
+        assert_eq!(restored(ended, None, 30), None);
     }
 }

@@ -8,26 +8,29 @@ use quoit_client::objects::{Chore, Counts};
 use quoit_ring::{ClusterRecord, NodeId};
 use tokio::time::{Instant, sleep};
 
+use super::problems::{Problems, Report};
 use super::{LOG_TARGET, LOOK_PAUSE};
 
 /// Never ends. Rebuilds do not wait for conversions.
-pub(super) async fn run(client: Client, node: NodeId, counts: Arc<Counts>) {
-    tokio::join!(convert(&client, node, &counts), rebuild(&client, node, &counts));
+pub(super) async fn run(client: Client, node: NodeId, counts: Arc<Counts>, problems: Problems) {
+    let conversions = problems.report("some chunks are not converted into fragments");
+    let rebuilds = problems.report("some lost fragments are not rebuilt");
+    tokio::join!(
+        convert(&client, node, &counts, conversions),
+        rebuild(&client, node, &counts, rebuilds)
+    );
 }
 
-async fn convert(client: &Client, node: NodeId, counts: &Arc<Counts>) {
+async fn convert(client: &Client, node: NodeId, counts: &Arc<Counts>, report: Report) {
     let mut coder = client.coder(Arc::clone(counts));
     loop {
         let record = client.record();
-        if let Err(error) = coder.convert(&record, |vnode| record.is_primary(node, vnode, 1)).await
-        {
-            tracing::debug!(target: LOG_TARGET, %error, "the conversion of chunks is delayed");
-        }
+        report.note(&coder.convert(&record, |vnode| record.is_primary(node, vnode, 1)).await);
         sleep(LOOK_PAUSE).await;
     }
 }
 
-async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>) {
+async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>, report: Report) {
     let (mut coder, mut whole) = (client.coder(Arc::clone(counts)), None::<ClusterRecord>);
     loop {
         sleep(LOOK_PAUSE).await;
@@ -38,7 +41,10 @@ async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>) {
         {
             whole = client.members(Some(node)).await.ok().and_then(|members| members.record);
         }
-        let Some(record) = whole.as_ref().filter(|it| !it.marks().is_empty()) else { continue };
+        let Some(record) = whole.as_ref().filter(|it| !it.marks().is_empty()) else {
+            report.clear();
+            continue;
+        };
         let Ok(status) = client.status(node).await else { continue };
         let is_up = |owner: &NodeId| status.members.iter().any(|it| it.node == *owner && it.up);
         let (began, before) =
@@ -49,12 +55,10 @@ async fn rebuild(client: &Client, node: NodeId, counts: &Arc<Counts>) {
         if let chunks @ 1.. = counts.get(Chore::LostChunk) - before[1] {
             tracing::error!(target: LOG_TARGET, chunks, "objects have lost too many fragments: restore their bucket from a backup");
         }
-        if let Err(error) = outcome {
-            tracing::debug!(target: LOG_TARGET, %error, "the rebuild of fragments is delayed");
-            // While a member is away, each attempt lists the same keys in vain.
-            if counts.get(Chore::Rebuild) == before[0] {
-                sleep(began.elapsed()).await;
-            }
+        report.note(&outcome);
+        // While a member is away, each attempt lists the same keys in vain.
+        if outcome.is_err() && counts.get(Chore::Rebuild) == before[0] {
+            sleep(began.elapsed()).await;
         }
     }
 }

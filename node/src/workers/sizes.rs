@@ -6,6 +6,7 @@ use quoit_client::{Client, QuotaChange};
 use tokio::time::sleep;
 
 use super::LOG_TARGET;
+use super::problems::Problems;
 
 /// Pause between two measurements. A table can exceed its limit by what it takes in this time.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -13,12 +14,19 @@ const PAUSE: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Works until the future is dropped. The next measurement makes up for any failure.
-pub(super) async fn run(client: Client) {
+pub(super) async fn run(client: Client, problems: Problems) {
+    let report = problems.report("a limit on the size of a table is not checked");
     loop {
+        let mut outcome = Ok(());
         let (sizes, record) =
             (client.table_sizes(PATIENCE).await.unwrap_or_default(), client.record());
         for table in &record.tables {
-            let Some(bytes) = sizes.stored_bytes(&record, table) else { continue };
+            let Some(bytes) = sizes.stored_bytes(&record, table) else {
+                if table.quota.bytes_max.is_some() {
+                    outcome = Err(format!("too few members report the size of {}", table.name));
+                }
+                continue;
+            };
             let (measured, name) = (QuotaChange::Measured(bytes), table.name.as_str());
             if table.quota.changed(measured) == table.quota {
                 continue;
@@ -36,10 +44,11 @@ pub(super) async fn run(client: Client) {
                     tracing::warn!(target: LOG_TARGET, table = name, bytes, "the table is full")
                 }
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, table = name, %error, "the size of the table cannot be recorded")
+                    outcome = Err(format!("the size of {name} cannot be recorded: {error}"));
                 }
             }
         }
+        report.note(&outcome);
         sleep(PAUSE).await;
     }
 }

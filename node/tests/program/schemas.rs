@@ -1,6 +1,7 @@
 //! The commands in tables with a schema: items, edits, expiry, files and snapshots. The checks share one cluster.
 
 mod files;
+mod rules;
 mod snapshots;
 
 use std::io::Write;
@@ -30,6 +31,8 @@ fn all_commands_take_and_show_items() {
     files::check_round_trips(&up, scratch.path());
     files::check_export_of_aws(&up, scratch.path());
     snapshots::check_restore(&up, scratch.path());
+    rules::check_lifecycle(&up);
+    rules::check_passes_beside_a_paused_node(&up);
     up.stop();
 }
 

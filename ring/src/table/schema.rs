@@ -10,11 +10,17 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use super::{NAME_BYTES_MAX, is_name_character};
+use crate::WallTime;
 
 /// Maximum length of the full name of a table, and of the names of attributes in a schema.
 const FULL_NAME_BYTES_MAX: usize = 255;
 /// Number of hexadecimal digits in the hash at the end of a shortened name.
 const HASH_DIGITS: usize = 16;
+/// The bit of [`TableSchema::expiry_version`] that says that stored expiries are in doubt. Released programs refuse a schema with a
+/// further field, but they pass this number on, and only compare it.
+const IN_DOUBT: u64 = 1 << 63;
+/// Number of low bits of such a number that tell changes apart. The bits above them have the time of the first change.
+const CHANGE_BITS: u32 = 16;
 
 /// What the items of a `register` table must look like, and when they expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +34,7 @@ pub struct TableSchema {
     pub expiry_attribute: Option<String>,
     /// Whether items may still have an expiry that follows from an earlier `expiry_attribute`.
     pub is_expiry_pending: bool,
-    /// The version in which `expiry_attribute` was last changed.
+    /// Differs after each change of `expiry_attribute`. It also carries [`TableSchema::doubts_expiries_after`].
     pub expiry_version: u64,
     /// Tags and other settings that only the DynamoDB endpoint reads.
     pub settings: String,
@@ -130,6 +136,59 @@ impl TableSchema {
         format!("{beginning}-{:0HASH_DIGITS$x}", hasher.finish())
     }
 
+    /// The time at which an earlier expiry attribute ended, as long as any replica may hold an expiry that follows from it. A
+    /// stored expiry after this time deletes nothing unless the item's present attribute confirms it.
+    pub fn doubts_expiries_after(&self) -> Option<WallTime> {
+        if self.expiry_version & IN_DOUBT != 0 {
+            return Some(WallTime((self.expiry_version & !IN_DOUBT) >> CHANGE_BITS));
+        }
+        // An earlier release has turned expiry off, and has not noted when.
+        (self.is_expiry_pending && self.expiry_attribute.is_none()).then_some(WallTime(0))
+    }
+
+    /// Whether a pass over the items has work left.
+    pub fn needs_expiry_pass(&self) -> bool {
+        self.is_expiry_pending || self.doubts_expiries_after().is_some()
+    }
+
+    /// Whether the expiry attribute has not changed between two versions of a schema.
+    #[doc(hidden)]
+    pub fn has_expiry_of(&self, other: &Self) -> bool {
+        (self.expiry_version ^ other.expiry_version) & !IN_DOUBT == 0
+    }
+
+    /// Notes that a pass has corrected all items: on a majority of their replicas, or on all of them.
+    #[doc(hidden)]
+    pub fn end_expiry_pass(&mut self, has_read_all_replicas: bool) {
+        let stays_in_doubt = !has_read_all_replicas && self.doubts_expiries_after().is_some();
+        self.is_expiry_pending = false;
+        self.expiry_version &= !IN_DOUBT;
+        if stays_in_doubt {
+            self.expiry_version |= IN_DOUBT;
+        }
+    }
+
+    /// Makes this schema the version after `held`. `now` is the corrected clock. For nodes.
+    #[doc(hidden)]
+    pub fn succeed(&mut self, held: &Self, now: WallTime) {
+        (self.version, self.created_by) = (held.version + 1, held.created_by);
+        if self.expiry_attribute != held.expiry_attribute {
+            let ended = held.expiry_attribute.is_some().then_some(now);
+            self.is_expiry_pending = true;
+            self.expiry_version = match held.doubts_expiries_after().or(ended) {
+                Some(time) => {
+                    IN_DOUBT | (time.0 << CHANGE_BITS) | (self.version % (1 << CHANGE_BITS))
+                }
+                None => self.version,
+            };
+        } else if self.is_expiry_pending
+            || held.doubts_expiries_after().is_none()
+            || !self.has_expiry_of(held)
+        {
+            self.expiry_version = held.expiry_version;
+        }
+    }
+
     /// An upper bound of the bytes that the schema takes in the cluster record.
     pub fn size_bytes(&self) -> usize {
         let texts = self.full_name.len()
@@ -203,6 +262,33 @@ mod tests {
     fn table_with(schema: TableSchema) -> Table {
         let options = TableOptions { policy: ConflictPolicy::Register, ..TableOptions::default() };
         Table { schema: Some(Arc::new(schema)), ..Table::new(TableId(1), "orders", options) }
+    }
+
+    #[test]
+    fn expiries_are_in_doubt_from_the_end_of_an_attribute_until_all_replicas_were_read() {
+        let mut schema = TableSchema::new("orders", keys("id", None));
+        let mut doubt_after = |now, change: fn(&mut TableSchema)| {
+            let held = schema.clone();
+            change(&mut schema);
+            schema.succeed(&held, WallTime(now));
+            assert_eq!(
+                schema.has_expiry_of(&held),
+                schema.expiry_attribute == held.expiry_attribute
+            );
+            schema.doubts_expiries_after().map(|time| time.0)
+        };
+        assert_eq!(doubt_after(10, |it| it.expiry_attribute = Some("a".into())), None);
+        assert_eq!(doubt_after(20, |it| it.expiry_attribute = None), Some(20));
+        assert_eq!(doubt_after(30, |it| it.expiry_attribute = Some("b".into())), Some(20));
+        assert_eq!(doubt_after(40, |it| it.end_expiry_pass(false)), Some(20));
+        assert_eq!(doubt_after(50, |it| it.expiry_version = 0), Some(20));
+        assert_eq!(doubt_after(60, |it| it.end_expiry_pass(true)), None);
+        (schema.expiry_attribute, schema.is_expiry_pending) = (None, true);
+        assert_eq!(
+            schema.doubts_expiries_after(),
+            Some(WallTime(0)),
+            "as earlier releases leave it"
+        );
     }
 
     #[test]

@@ -228,8 +228,9 @@ impl World {
     ) {
         let last = cluster.client_count() - 1;
         let id = ITEMS_FROM + cluster.new_id();
+        let level = self.items.pass.level().filter(|_| matches!(purpose, Purpose::Pass));
         self.items.requests.insert(id, purpose);
-        self.ask(cluster, last - machine % last.max(1), id, request, None, for_us);
+        self.ask(cluster, last - machine % last.max(1), id, request, level, for_us);
     }
 
     pub(super) fn on_item_result(

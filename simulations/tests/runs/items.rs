@@ -8,8 +8,8 @@ use quoit_simulations::run::run;
 #[test]
 fn calls_take_effect_once_and_passes_correct_all_items() {
     let mut calls: BTreeMap<&str, u64> = BTreeMap::new();
-    // One seed for each focus of the faults.
-    for seed in [0, 1, 2, 3, 4] {
+    // One seed for each focus of the faults, and one in which a pass renews items.
+    for seed in [0, 1, 2, 3, 4, 11] {
         let report = run(&plan::draw(seed, Profile::Only(Kind::Items)), false);
         assert_eq!(report.violation, None, "seed {seed}:\n{report}");
         for (name, count) in &report.tally.calls {

@@ -64,20 +64,20 @@ pub(super) async fn alter_expiry(
     set_expiry_attribute(client, &name, attribute).await?;
     settle(client, &name).await.map_err(|error| {
         CommandError::NotDone(format!(
-            "the table is altered, but some items may still expire as before: {}; run the same command again",
+            "the table is altered, and no item expires as before, but some are not corrected yet: {}; the nodes go on with that",
             one_line(&error)
         ))
     })
 }
 
-/// The DynamoDB endpoint of a node would make this pass too, but a cluster may have no such endpoint.
+/// A node makes this pass too, but shows no progress.
 async fn settle(client: &Client, name: &str) -> Result<(), SettleExpiryError> {
     let (mut progress, mut passes) = (Lines::delayed(), 0);
     let corrected = loop {
         passes += 1;
         let show = |read| progress.set(&format!("expiry: {} checked", count_of(read, "item")));
         match client.settle_expiry_with_progress(name, show).await {
-            // If the schema has changed, an endpoint has usually finished the pass, and the next one has nothing to do.
+            // If the schema has changed, the next pass follows the new one.
             Err(
                 SettleExpiryError::MembersBehind
                 | SettleExpiryError::Schema(TableChangeError::SchemaChanged),

@@ -1,7 +1,7 @@
 //! The checks of writes and changes in `register` tables.
 
 use bytes::Bytes;
-use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
+use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition, unbind_context};
 use quoit_protocol::edit::{EditAction, EditKey};
 use quoit_protocol::{Expiry, Failure, FailureCode, Head, Key, Write, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, Level};
@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::coordinator::expiry::{ValueExpiry, corrected_time};
 use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
-use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
+use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, RULES_SINCE};
 use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage, PeerTask};
 use crate::shard::known_writes;
 use crate::time::Instant;
@@ -81,6 +81,11 @@ impl KeyMessage {
     /// The oldest peer protocol in which the request can be forwarded.
     pub(crate) fn peer_version_min(&self) -> u16 {
         match self {
+            Self::Change(ChangeKey { condition: KeyCondition::Context(context), .. })
+                if unbind_context(context).1.is_some() =>
+            {
+                RULES_SINCE
+            }
             Self::Change(ChangeKey {
                 action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
                 ..
@@ -267,11 +272,16 @@ pub(super) fn condition_of(
         KeyCondition::Present => Condition::Present,
         KeyCondition::Value(value) => Condition::Value(value),
         KeyCondition::Context(context) => {
+            let (context, epoch) = unbind_context(&context);
             let context = open_context(key, &context, turn.cluster)?;
             adopt_context_time(&context, turn)?;
-            match context.greatest_dot() {
+            let unchanged = match context.greatest_dot() {
                 None if !context.is_empty() => Condition::Unwritten { floor: context.base() },
                 dot => Condition::Version(dot),
+            };
+            match epoch {
+                Some(epoch) => Condition::Under(epoch, Box::new(unchanged)),
+                None => unchanged,
             }
         }
     })

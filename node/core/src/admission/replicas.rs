@@ -4,6 +4,7 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, NodeId, Preference, Quorum, QuorumError, TableOptions};
 
 use crate::cluster::Cluster;
+use crate::coordinator::expiry::rules;
 use crate::coordinator::operation::{Routing, not_done};
 use crate::coordinator::quorum::Tally;
 
@@ -157,5 +158,18 @@ pub(super) fn level_of(level: Level, options: &TableOptions) -> Level {
     match options.policy {
         ConflictPolicy::Register => Level::Quorum,
         ConflictPolicy::Latest | ConflictPolicy::Siblings => level,
+    }
+}
+
+/// The level of an export that names `level`. The expiry pass must find an outdated expiry even if a single replica has it.
+pub(super) fn export_level(
+    level: Option<Level>,
+    routing: Routing,
+    options: &TableOptions,
+    cluster: &Cluster,
+) -> Level {
+    match level {
+        Some(Level::All) if rules::doubting_schema(routing.table, cluster).is_some() => Level::All,
+        _ => level_of(level.unwrap_or(options.read_level), options),
     }
 }

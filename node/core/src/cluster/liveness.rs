@@ -1,5 +1,5 @@
-//! Which peers are connected and alive, and what their clocks say. This information may be wrong or late, so no safety
-//! property depends on it.
+//! Which peers are connected and alive, and what their clocks say. This information may be wrong or late, so replication
+//! does not depend on it. The lease of rules does (`coordinator::expiry::rules`), and late information only shortens that lease.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,8 @@ struct Peer {
     is_stopped: bool,
     /// The version of the peer protocol on this connection; 0 if not connected.
     version: u16,
+    /// The version of the peer protocol on the latest connection, also if that is lost.
+    last_version: u16,
     /// The version of the cluster record that the peer has last announced on this connection; 0 if none.
     epoch: Epoch,
     /// Whether gossip suspects that the peer is dead.
@@ -38,6 +40,8 @@ struct Peer {
     /// difference of two wall clocks, this stays correct if this node's wall clock jumps.
     ahead: Option<(i64, Instant)>,
     greatest: Greatest,
+    /// When the peer has sent its latest ping that announced no later record than this node's.
+    agreed_at: Option<Instant>,
 }
 
 impl Peer {
@@ -77,6 +81,7 @@ impl Liveness {
         let peer = self.peers.entry(node).or_default();
         peer.connected = true;
         peer.version = version;
+        peer.last_version = version;
     }
 
     /// Notes that the connection to a peer is lost.
@@ -121,6 +126,21 @@ impl Liveness {
         peer.greatest.note(ahead, now);
     }
 
+    /// Notes that the ping with the latest reading of the peer's clock has announced no later record than this node's.
+    pub(crate) fn on_agreement(&mut self, node: NodeId) {
+        let peer = self.peers.entry(node).or_default();
+        let Some((ahead_ms, arrived)) = peer.ahead else { return };
+        // The ping may have waited in a socket while this node was paused. Its clock then seems behind by that time.
+        let delay_ms = peer.greatest.ahead_ms.max(peer.greatest.before_ms).abs_diff(ahead_ms);
+        let sent = arrived.0.checked_sub(delay_ms.saturating_mul(1_000)).map(Instant);
+        peer.agreed_at = peer.agreed_at.max(sent);
+    }
+
+    /// The latest time at which a peer is known to have followed no later record than this node does.
+    pub(crate) fn agreed_at(&self, node: NodeId) -> Option<Instant> {
+        self.peers.get(&node)?.agreed_at
+    }
+
     /// Whether a peer is connected.
     pub fn is_connected(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(Peer::is_usable)
@@ -129,6 +149,11 @@ impl Liveness {
     /// Whether a peer is connected and uses at least this version of the peer protocol.
     pub fn speaks(&self, node: NodeId, version: u16) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.version >= version && !peer.is_stopped)
+    }
+
+    /// Whether a peer has used at least this version of the peer protocol when it was last connected.
+    pub(crate) fn has_spoken(&self, node: NodeId, version: u16) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.last_version >= version)
     }
 
     /// Whether a peer is connected and gossip considers it alive.

@@ -4,6 +4,8 @@
 //! itself, because it follows the fastest clock. It is used only as long as it is near the corrected clock, and only as
 //! far as a wall clock explains its lead: restarts and reserved keys put it ahead while all clocks are right.
 
+pub(crate) mod rules;
+
 use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};

@@ -345,7 +345,8 @@ impl ScanOperation {
             }
         };
         if self.parts.has_only_keys {
-            turn.reply(self.parts.origin, merging::key_page(&merged, after, at).into());
+            let doubting = expiry::rules::doubting_schema(self.parts.routing.table, turn.cluster);
+            turn.reply(self.parts.origin, merging::key_page(&merged, after, at, doubting).into());
             return Progress::Done;
         }
         (self.writing_back, self.after) = (true, after);
@@ -403,7 +404,7 @@ impl ScanOperation {
 
     /// Answers the client or, if no item was found and time is left, begins the next stretch.
     fn answer_client(&mut self, turn: &mut Turn<'_>) -> Progress {
-        let at = expiry::judging_time(self.parts.policy, turn);
+        let at = self.judging_time(turn);
         let mut items = Vec::with_capacity(self.merged.len());
         for row in &mut self.merged {
             if let Some(Got { siblings, context, .. }) = row.reading.take() {

@@ -27,8 +27,10 @@ use std::hash::Hasher;
 /// - 6: the floors in [`ReadAnswer`](crate::messages::peer::ReadAnswer), [`PageAnswer`](crate::messages::peer::PageAnswer)
 ///   and [`PeerMerge`](crate::messages::peer::PeerMerge); the expiry in [`Forward`](crate::messages::peer::Forward); and everything about
 ///   changes of members, about `register` tables and about datacenters that count separately.
-/// - 7: each message and field whose documentation names this version.
-pub const PEER_VERSION: u16 = 7;
+/// - 7 and 8: each message and field whose documentation names this version.
+pub const PEER_VERSION: u16 = 8;
+/// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts in the states of lanes.
+pub const RULES_SINCE: u16 = 8;
 /// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
 /// long as there is such a table, a node talks only to peers that speak it.
 pub const LAYOUT_SINCE: u16 = 6;
@@ -381,7 +383,9 @@ mod tests {
     fn nodes_speak_the_newest_protocol_that_both_know() {
         let speaks = |min, max| PeerHello { version_min: min, version_max: max, ..hello(2) };
         let own = PeerHello { node: NodeId(1), ..speaks(PEER_VERSION_MIN, PEER_VERSION) };
-        for (theirs, version) in [(speaks(5, 5), 5), (speaks(5, 6), 6), (speaks(6, 8), 7)] {
+        for (theirs, version) in
+            [(speaks(5, 5), 5), (speaks(5, 6), 6), (speaks(5, 7), 7), (speaks(6, 9), 8)]
+        {
             assert_eq!(judge(&own, &theirs, NodeId(2)), Ok(()));
             assert_eq!(judge(&theirs, &own, NodeId(1)), Ok(()));
             assert_eq!(
@@ -390,7 +394,7 @@ mod tests {
             );
         }
         assert!(judge(&own, &speaks(4, 4), NodeId(2)).is_err());
-        assert!(judge(&own, &speaks(8, 8), NodeId(2)).is_err());
+        assert!(judge(&own, &speaks(9, 9), NodeId(2)).is_err());
     }
 
     #[test]

@@ -52,6 +52,7 @@ impl NodeCore {
             self.repair(now, effects);
         }
         if self.cluster.process.next_ping <= now.instant {
+            self.cluster.process.resumed = self.cluster.process.last_resumed(now.instant);
             self.cluster.process.next_ping = now.instant.plus_ms(PING_EVERY_MS);
             self.check_clock(now);
             self.shard.pending.storage.disk_watch.check();

@@ -494,6 +494,9 @@ impl NodeCore {
         self.cluster.liveness.set_stopped(from, false);
         self.cluster.liveness.on_clock(from, ping.wall, now.instant);
         self.cluster.liveness.on_epoch(from, ping.epoch);
+        if ping.epoch <= self.cluster.consensus.epoch() {
+            self.cluster.liveness.on_agreement(from);
+        }
         self.cluster.consensus.on_epoch_seen(from, ping.epoch, now.instant, effects);
         self.check_clock(now);
         self.on_life_reported(from, ping.life, ping.remembered, now, effects);

@@ -1,8 +1,11 @@
 //! UpdateTimeToLive and DescribeTimeToLive. The status is `ENABLING` or `DISABLING` until a pass has corrected the expiry of
-//! the existing items: see `expiry`.
+//! the existing items.
+
+use std::time::Duration;
 
 use quoit_client::TableSchema;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::definitions::ATTRIBUTE_NAME;
 use super::{Catalog, StoredTable, audited};
@@ -13,6 +16,9 @@ use crate::model::{self, present, structure};
 use crate::operation::{Operation, Request};
 use crate::reply::Reply;
 use crate::table_name::TableName;
+
+/// How long UpdateTimeToLive works on the pass before it answers.
+const PASS_TIMEOUT: Duration = Duration::from_secs(1);
 
 structure! {
     pub(crate) struct UpdateTimeToLive {
@@ -58,8 +64,10 @@ impl Operation for ExpiryChange {
         let mut catalog = Catalog::for_changing(context, &self.table).await?;
         let apply = |table: &mut StoredTable| self.apply(&mut table.schema).map(|()| Vec::new());
         let change = catalog.change(context, &self.table, apply);
-        let table = audited(context, &self.table, change).await?;
-        context.shared.expiry.begin(table.id).await;
+        audited(context, &self.table, change).await?;
+        // So a small table is never seen as pending. The nodes' workers make the pass of any other one.
+        let name = self.table.in_record();
+        let _ = timeout(PASS_TIMEOUT, Box::pin(catalog.client.settle_expiry(&name))).await;
         let specification = json!({ "Enabled": self.is_enabled, "AttributeName": self.attribute });
         Ok(Reply::of(&json!({ "TimeToLiveSpecification": specification })))
     }

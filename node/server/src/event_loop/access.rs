@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quoit_core::operation::not_done;
 use quoit_protocol::access::{AccessAnswer, FileQuestion};
+use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::status::NodeStatus;
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::access::{Access, Revocation};
@@ -49,7 +50,7 @@ impl EventLoop {
         }
     }
 
-    /// Adds to the node's status what the core does not know: how the node's files compare with the record.
+    /// Adds to the node's status what the core does not know: how the node's files compare with the record, and which jobs fail.
     pub(super) fn report_files(&mut self, status: &mut NodeStatus) {
         let recorded = self.core.record().map_or(Access::NONE, ClusterRecord::access);
         let (fingerprints, problem) = self.files_report.get_or_insert_with(|| {
@@ -58,6 +59,8 @@ impl EventLoop {
         });
         fingerprints.report(status);
         status.problems.extend(problem.clone());
+        status.problems.extend(self.metrics.job_problems());
+        status.counters.push((DOUBTS_EXPIRIES.to_owned(), 1));
     }
 
     pub(super) fn answer_from_files(

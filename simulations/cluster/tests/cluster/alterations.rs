@@ -137,3 +137,19 @@ fn a_program_that_creates_its_table_at_each_start_still_works_after_an_alteratio
         "the new table is not altered"
     );
 }
+
+#[test]
+fn a_node_that_was_paused_gives_no_value_a_time_to_live_that_has_ended() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    alter_everywhere(&mut world, with_ttl(DefaultTtl::Milliseconds(5_000)));
+    world.pause(node(1), 5_000);
+    alter(&mut world, "t", with_ttl(DefaultTtl::Forever));
+    world.run_ms(4_000);
+    if let Err(failure) = world.put(node(1), table, put("k", "v")) {
+        assert_eq!((failure.code, failure.unknown), (FailureCode::NotServing, false));
+        world.run_ms(1_500);
+        world.put(node(1), table, put("k", "v")).expect("the node has caught up");
+    }
+    world.run_ms(8_000);
+    assert_eq!(world.read(node(3), table, "k"), ["v"]);
+}

@@ -1,6 +1,7 @@
 //! Tables with a schema: their creation, edits of their items, and the expiry that follows from the items.
 
 mod edits;
+mod ended_expiry;
 mod expiry;
 mod repetitions;
 mod schemas;
@@ -112,7 +113,10 @@ fn change_tables(world: &mut World, at: NodeId, change: TableChange) -> Result<(
 
 impl Client {
     fn new(seed: u64, nodes: u64) -> Self {
-        let mut world = World::new(seed, nodes);
+        Self::in_world(World::new(seed, nodes))
+    }
+
+    fn in_world(mut world: World) -> Self {
         world.form();
         change_tables(&mut world, node(1), creation(1)).expect("all are up");
         let table = world.record(node(1)).table("t").expect("just created").id;

@@ -9,7 +9,7 @@ use quoit_protocol::{
     AskRecord, ChangeTables, ClientResponse, Export, ExportSpan, Head, Key, Page, Sibling,
     TableChange,
 };
-use quoit_ring::{ClusterRecord, NodeId, TableSchema, VnodeIndex};
+use quoit_ring::{ClusterRecord, Level, NodeId, TableSchema, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{SimulatedCluster, index_of};
 
@@ -51,6 +51,8 @@ struct Progress {
     schema: TableSchema,
     /// Whether enough members followed the schema before the first page was read.
     is_followed: bool,
+    /// Whether the pass reads all replicas, and so ends the doubt about stored expiries.
+    reads_all: bool,
     /// Where the next page begins; `None` after the last one.
     next: Option<(VnodeIndex, Option<Key>)>,
     /// The keys whose expiry is still to be corrected.
@@ -62,6 +64,13 @@ struct Progress {
 pub(super) struct Settled {
     version: u64,
     attribute: Option<usize>,
+}
+
+impl Pass {
+    /// The level of the requests of the pass.
+    pub(super) fn level(&self) -> Option<Level> {
+        self.progress.as_ref()?.reads_all.then_some(Level::All)
+    }
 }
 
 impl World {
@@ -118,7 +127,7 @@ impl World {
 
     /// Plans a pass if the newest schema needs one.
     pub(in crate::world) fn plan_pass(&mut self, cluster: &mut SimulatedCluster) {
-        let is_pending = self.newest_schema().is_some_and(|schema| schema.is_expiry_pending);
+        let is_pending = self.newest_schema().is_some_and(TableSchema::needs_expiry_pass);
         let pass = &mut self.items.pass;
         if is_pending && !pass.is_running && !pass.is_held {
             pass.is_running = true;
@@ -150,10 +159,12 @@ impl World {
                 }
             }
             Some(Progress { is_followed: false, .. }) => return self.end_pass(cluster),
-            Some(Progress { schema, began_us, .. }) => {
-                (pass.began_us, pass.schema) = (*began_us, schema.version);
+            Some(Progress { schema, began_us, reads_all, .. }) => {
+                if schema.is_expiry_pending {
+                    (pass.began_us, pass.schema) = (*began_us, schema.version);
+                }
                 let mut schema = schema.clone();
-                schema.is_expiry_pending = false;
+                schema.end_expiry_pass(*reads_all);
                 self.change_of_schema(schema, (cluster.new_id(), 3))
             }
         };
@@ -214,7 +225,7 @@ impl Progress {
     /// The beginning of a pass; `None` if none is pending in this record.
     fn begin(cluster: &SimulatedCluster, record: &ClusterRecord) -> Option<Self> {
         let table = record.table(items::TABLE)?;
-        let schema = table.schema.as_deref().filter(|schema| schema.is_expiry_pending)?.clone();
+        let schema = table.schema.as_deref().filter(|schema| schema.needs_expiry_pass())?.clone();
         let is_behind = |node: &NodeId| {
             let process = cluster.machines[index_of(*node)].process.as_ref();
             process.is_none_or(|process| process.epoch() < record.epoch)
@@ -223,8 +234,13 @@ impl Progress {
             let behind = record.primaries(vnode, table.placement()).filter(is_behind).count();
             2 * behind <= record.replica_count(vnode, table.placement())
         });
+        let reads_all = schema.doubts_expiries_after().is_some()
+            && !record.members.iter().any(|member| is_behind(&member.id));
+        if !reads_all && !schema.is_expiry_pending {
+            return None;
+        }
         let (began_us, next) = (cluster.time_us(), Some((VnodeIndex(0), None)));
-        Some(Self { began_us, schema, is_followed, next, wrong: Vec::new() })
+        Some(Self { began_us, schema, is_followed, reads_all, next, wrong: Vec::new() })
     }
 
     fn on_page(&mut self, page: Page, vnodes: u32) {

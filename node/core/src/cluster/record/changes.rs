@@ -473,7 +473,7 @@ impl<O> PendingChange<O> {
             }
             Meaning::SetSchema { table, name, schema, tracking } => {
                 let at = self.position_of(*table, name, record)?;
-                next.tables[at] = schemas::with_schema(&record.tables[at], schema)?;
+                next.tables[at] = schemas::with_schema(&record.tables[at], schema, tracking.time)?;
                 check_schema(&next.tables[at])?;
                 schemas::admit(&mut next)?;
                 tracking.apply(&mut next, *table, false)?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::schema::SchemaRefusal;
-use quoit_ring::{ClusterRecord, Table, TableSchema};
+use quoit_ring::{ClusterRecord, Table, TableSchema, WallTime};
 
 use super::change_result::ChangeResult;
 
@@ -29,7 +29,11 @@ pub(super) fn first_version(mut schema: TableSchema) -> Arc<TableSchema> {
 }
 
 /// Returns the table with the schema that replaces its present one, or the result if no new record is needed.
-pub(super) fn with_schema(table: &Table, wanted: &TableSchema) -> Result<Table, ChangeResult> {
+pub(super) fn with_schema(
+    table: &Table,
+    wanted: &TableSchema,
+    now: WallTime,
+) -> Result<Table, ChangeResult> {
     let invalid = |reason: &str| Err(ChangeResult::Invalid(reason.to_owned()));
     let Some(held) = table.schema.as_deref() else {
         return invalid("a table gets a schema only when it is created: create another table");
@@ -42,11 +46,7 @@ pub(super) fn with_schema(table: &Table, wanted: &TableSchema) -> Result<Table, 
         return invalid("the name and the keys of a table cannot change: create another table");
     }
     let mut schema = wanted.clone();
-    (schema.version, schema.created_by) = (held.version + 1, held.created_by);
-    schema.expiry_version = held.expiry_version;
-    if held.expiry_attribute != wanted.expiry_attribute {
-        (schema.expiry_version, schema.is_expiry_pending) = (schema.version, true);
-    }
+    schema.succeed(held, now);
     Ok(Table { schema: Some(Arc::new(schema)), ..table.clone() })
 }
 

@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use super::super::ValueMissing;
 use super::compute::{Basis, Bookkeeping, EditReport, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
-use crate::coordinator::expiry;
+use crate::coordinator::expiry::{self, rules};
 use crate::coordinator::operation::{Origin, Progress, not_done};
 use crate::event::{StorageRequest, Tag};
 use crate::messages::context;
@@ -51,6 +51,11 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        if latest.is_some_and(|latest| self.expires_without_lease(latest, turn)) {
+            let reason = "the item's time to live is over, but this node has not heard from a majority of the voters, which \
+                          may have turned expiry off: try again, and see `quoit status`";
+            return self.refuse_all(&not_done(FailureCode::Unavailable, reason), turn);
+        }
         let (outcomes, next) = match self.compute(latest, turn) {
             Ok(computed) => computed,
             Err(Missing::Value) => return self.ask_for_value(turn, lent),
@@ -94,6 +99,26 @@ impl RegisterOperation {
         }
     }
 
+    /// Whether the round would delete an item that has expired since this node's lease of the rules ended.
+    fn expires_without_lease(&self, latest: &SiblingSet, turn: &Turn<'_>) -> bool {
+        let has_rule = || {
+            self.table(turn).and_then(|it| it.schema.as_ref()?.expiry_attribute.as_ref()).is_some()
+        };
+        // Such a write replaces the item, whether that has expired or not.
+        let replaces = |it: &WaitingRequest| !it.request.task.needs_value() && !it.may_be_done();
+        let intended = latest.intent().and_then(|intent| intent.write.as_ref()?.expires);
+        latest.versions().iter().any(|version| {
+            let mut ends = version.expires.into_iter().chain(intended);
+            ends.any(|end| {
+                end <= expiry::corrected_time(turn)
+                    && has_rule()
+                    && rules::lease_ended(turn)
+                        .is_some_and(|ended| end.max(version.dot.time).wall() > ended)
+                    && !self.requests.iter().all(replaces)
+            })
+        })
+    }
+
     /// The outcomes of all requests, and the next state. There is none if the requests can be answered at once.
     ///
     /// That is so if they change nothing and a majority holds the latest state. There are two exceptions, in which a
@@ -120,6 +145,8 @@ impl RegisterOperation {
             key: &self.key,
             rules: table
                 .and_then(|it| Some(ItemRules::of(it.schema.as_ref()?).with_indexes(it.indexes()))),
+            doubts_expiries_after: table.and_then(|it| it.schema.as_ref()?.doubts_expiries_after()),
+            is_in_force: &|epoch| epoch == self.epoch && rules::lease_ended(turn).is_none(),
             bookkeeping: tracked.map_or(Bookkeeping::None, |(record, table)| {
                 Bookkeeping::of(record, table, &self.key.sort)
             }),

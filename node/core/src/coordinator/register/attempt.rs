@@ -260,7 +260,7 @@ impl RegisterOperation {
         }
     }
 
-    fn refuse_all(&mut self, failure: &Failure, turn: &mut Turn<'_>) -> Progress {
+    pub(super) fn refuse_all(&mut self, failure: &Failure, turn: &mut Turn<'_>) -> Progress {
         for waiting in std::mem::take(&mut self.requests) {
             waiting.request.refuse(failure, turn);
         }

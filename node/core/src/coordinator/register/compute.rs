@@ -19,7 +19,7 @@ use bytes::Bytes;
 use quoit_items::Item;
 use quoit_protocol::schema::ItemRules;
 use quoit_protocol::{Key, Sibling, value_checksum};
-use quoit_ring::{HybridTime, Token};
+use quoit_ring::{Epoch, HybridTime, Token, WallTime};
 use quoit_storage::version::{
     Actor, ChangeFate, ChangeName, Content, Dot, Extension, OutOfLineValue, SiblingSet, Stamp,
     Version,
@@ -29,7 +29,7 @@ pub(super) use self::edits::EditReport;
 pub(super) use self::events::Bookkeeping;
 use super::super::{ValueMissing, sibling};
 use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
-use crate::coordinator::expiry::ValueExpiry;
+use crate::coordinator::expiry::{ValueExpiry, rules};
 use crate::messages::transactions::Finding;
 
 /// Maximum length of a number that can be added to: that of the least number of 64 bits, with its sign.
@@ -53,6 +53,10 @@ pub(super) struct Basis<'a> {
     pub(super) key: &'a Key,
     /// The rules for items, if the table has a schema. They are those of the record under which the attempt began.
     pub(super) rules: Option<ItemRules<'a>>,
+    /// See [`quoit_ring::TableSchema::doubts_expiries_after`].
+    pub(super) doubts_expiries_after: Option<WallTime>,
+    /// Whether the record of an epoch is that of the attempt, and this node has the lease of its rules.
+    pub(super) is_in_force: &'a dyn Fn(Epoch) -> bool,
     /// What the next state has beside its value.
     pub(super) bookkeeping: Bookkeeping<'a>,
     /// The greatest floor of the replicas that have promised.
@@ -145,7 +149,8 @@ impl Basis<'_> {
     pub(super) fn compute(&self, requests: &[WaitingRequest]) -> Result<Computed, ValueMissing> {
         let held = self.latest.and_then(|latest| latest.versions().last());
         let is_tracked = matches!(self.bookkeeping, Bookkeeping::Events { .. });
-        if is_tracked && self.value.is_none() && held.is_some_and(Version::is_out_of_line) {
+        let needs_value = is_tracked || held.is_some_and(|it| self.doubts_end_of(it));
+        if needs_value && self.value.is_none() && held.is_some_and(Version::is_out_of_line) {
             return Err(ValueMissing);
         }
         let is_plain = matches!(self.bookkeeping, Bookkeeping::None);
@@ -221,6 +226,11 @@ impl Basis<'_> {
             ChangeFate::Unknown if tried_since.is_some() => Some(Outcome::of(Verdict::Outdated)),
             ChangeFate::Unknown | ChangeFate::NotDone => None,
         }
+    }
+
+    /// Whether the stored expiry of a version has passed, but may follow from an attribute that had ended before.
+    fn doubts_end_of(&self, version: &Version) -> bool {
+        has_expired(version, self.judged_at) && rules::outlives(version, self.doubts_expiries_after)
     }
 
     /// Whether a node has refused this change before, because of what the key held then. The client may know that.
@@ -375,6 +385,9 @@ impl Computed {
     fn fits(&self, condition: &Condition, basis: &Basis<'_>) -> Result<bool, ValueMissing> {
         Ok(match condition {
             Condition::Any => true,
+            Condition::Under(epoch, inner) => {
+                (basis.is_in_force)(*epoch) && self.fits(inner, basis)?
+            }
             Condition::Absent => self.live(basis).is_none(),
             Condition::Present => self.live(basis).is_some(),
             Condition::Version(dot) => self.version.as_ref().map(|version| version.dot) == *dot,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::edit::ItemEdit;
-use quoit_ring::HybridTime;
+use quoit_ring::{Epoch, HybridTime};
 use quoit_storage::version::{ChangeName, Content, Dot, EventId, Try};
 
 use super::BlindWindow;
@@ -123,6 +123,8 @@ pub(crate) enum Condition {
     },
     /// The ballot of the key, or the floor if it is absent, is earlier than this date.
     Before(HybridTime),
+    /// The cluster record of this epoch is in force, and the inner condition is true.
+    Under(Epoch, Box<Condition>),
 }
 
 /// What is done if the condition is true. See [`quoit_protocol::change::KeyAction`].

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quoit_protocol::{Got, Key, KeyPage};
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableSchema};
 use quoit_storage::codec;
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::version::{Dot, OutOfLineValue, SiblingSet, Version};
+use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, Version};
 
 use super::super::floors::Floors;
 use super::super::portion;
 use super::super::{SET_BYTES_MAX, encode_to_send};
+use crate::coordinator::expiry::rules;
 use crate::messages::peer::{WireRow, WireSet, out_of_line_values};
 
 /// A key's merged set, and which replicas hold it.
@@ -35,6 +36,21 @@ pub(super) struct MergedRow {
     pub(super) unanswered: usize,
     /// In a `register` table: the answer to a separate read of the key. It takes the place of the merged set.
     pub(super) reading: Option<Got>,
+}
+
+impl MergedRow {
+    /// Whether the row is an item whose stored expiry follows from an earlier schema.
+    pub(super) fn has_outdated_expiry(&self, schema: &TableSchema) -> bool {
+        self.set.versions().iter().any(|version| {
+            let bytes = match &version.content {
+                Content::Value { bytes, .. } => Some(&bytes[..]),
+                Content::OutOfLine { .. } | Content::Tombstone => {
+                    self.values.iter().find(|it| it.dot == version.dot).map(|it| &it.bytes[..])
+                }
+            };
+            rules::is_outdated(version, bytes, schema)
+        })
+    }
 }
 
 /// A merged row, and the replicas that lack a part of it, with the set that each one holds.
@@ -165,9 +181,16 @@ impl Merging<'_> {
 }
 
 /// The keys of the merged rows that are live at the time `at`. The range goes on after the key with the bytes `after`.
-pub(super) fn key_page(rows: &[Compared], after: Option<Bytes>, at: HybridTime) -> KeyPage {
+pub(super) fn key_page(
+    rows: &[Compared],
+    after: Option<Bytes>,
+    at: HybridTime,
+    doubting: Option<&TableSchema>,
+) -> KeyPage {
     let key_of = |key: &StoredKey| Key { partition: key.partition(), sort: key.sort() };
-    let live = rows.iter().filter(|(row, _)| row.set.is_live(at));
+    let live = rows.iter().filter(|(row, _)| {
+        row.set.is_live(at) || doubting.is_some_and(|it| row.has_outdated_expiry(it))
+    });
     let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
     KeyPage {
         time: HybridTime::ZERO,

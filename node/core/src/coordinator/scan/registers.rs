@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::{ClientResponse, Failure, Get, Seen};
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, Level, TableSchema};
 use quoit_storage::codec;
 
 use super::super::{Repetition, SET_BYTES_MAX};
 use super::ScanOperation;
 use super::merging::MergedRow;
 use crate::admission;
-use crate::coordinator::expiry;
+use crate::coordinator::expiry::{self, rules};
 use crate::coordinator::operation::Progress;
 use crate::replica::PAGE_BYTES_MAX;
 use crate::turn::Turn;
@@ -36,19 +36,60 @@ pub(super) struct KeyReads {
     bytes: usize,
     /// The first row whose read has failed, and the failure.
     failed: Option<(usize, Failure)>,
+    /// While the table's expiries are in doubt: when the rows were chosen. No other row may count as expired later.
+    chosen_at: Option<HybridTime>,
 }
 
 impl ScanOperation {
-    /// Begins to read the merged rows that no majority holds, or that a transaction may have changed.
+    /// Begins to read the merged rows that no majority holds, that a transaction may have changed, or whose expiry a round must judge.
     pub(super) fn begin_key_reads(&mut self, turn: &mut Turn<'_>) -> Progress {
+        let doubting = rules::doubting_schema(self.parts.routing.table, turn.cluster);
+        let at = expiry::judging_time(self.parts.policy, turn);
+        if doubting.is_some_and(|schema| self.rebuild_outdated_minorities(schema, turn)) {
+            return self.give_up(turn);
+        }
+        let rule_ended = doubting.and_then(TableSchema::doubts_expiries_after);
+        let is_in_doubt = |row: &usize| {
+            self.merged[*row]
+                .set
+                .versions()
+                .iter()
+                .any(|it| rules::outlives(it, rule_ended) && !it.is_live(at))
+        };
         let is_open = |row: &usize| {
             let MergedRow { holders, set, .. } = &self.merged[*row];
             !self.parts.tally.is_majority(holders, 0) || set.has_intended_write()
         };
-        let waiting = (0..self.merged.len()).filter(is_open).collect();
+        let waiting =
+            (0..self.merged.len()).filter(|row| is_open(row) || is_in_doubt(row)).collect();
         self.key_reads = KeyReads { waiting, slot: self.key_reads.slot, ..KeyReads::default() };
+        self.key_reads.chosen_at = doubting.map(|_| at);
         self.wake_at = self.stretches_end;
         self.continue_key_reads(turn)
+    }
+
+    /// For a scan of all replicas: requests a round for each undecided state with an outdated expiry, and returns whether there was
+    /// one. No page shows such a state, but repair could make it take effect after the expiry pass.
+    fn rebuild_outdated_minorities(&mut self, schema: &TableSchema, turn: &mut Turn<'_>) -> bool {
+        if self.parts.level != Level::All {
+            return false;
+        }
+        let mut has_any = false;
+        for (place, row) in self.merged.iter().enumerate() {
+            if !self.parts.tally.is_majority(&row.holders, 0) && row.has_outdated_expiry(schema) {
+                let own = turn.own();
+                turn.outbox.request_rebuild(self.parts.routing, self.key_of(place), own);
+                self.trouble =
+                    Some("the expiry of an item is being repaired: try again".to_owned());
+                has_any = true;
+            }
+        }
+        has_any
+    }
+
+    /// The time by which the rows of the answer are live or expired.
+    pub(super) fn judging_time(&self, turn: &Turn<'_>) -> HybridTime {
+        self.key_reads.chosen_at.unwrap_or_else(|| expiry::judging_time(self.parts.policy, turn))
     }
 
     /// A separate read has ended.
@@ -98,10 +139,7 @@ impl ScanOperation {
             return Progress::Continue;
         }
         self.key_reads.running.clear();
-        self.end_page_before(
-            first_open.unwrap_or(self.merged.len()),
-            expiry::judging_time(self.parts.policy, turn),
-        );
+        self.end_page_before(first_open.unwrap_or(self.merged.len()), self.judging_time(turn));
         self.answer_client(turn)
     }
 

@@ -100,6 +100,9 @@ impl Settling {
         if !may_promise(until, oldest_dot, turn) {
             return Err(Refusal::Overloaded);
         }
+        if !expiry::rules::may_collect(until, turn) {
+            return Err(Refusal::Overloaded);
+        }
         // First the clock, so that no further dot is at or before `until`. Then the barrier, which makes the writes
         // with earlier dots durable before the promise is sent.
         turn.outbox.clock.observe(until);

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The item that expires after this number of seconds, and the time at which it does.
-fn expiring(client: &mut Client, seconds: u64) -> (Item, Option<HybridTime>) {
+pub(super) fn expiring(client: &mut Client, seconds: u64) -> (Item, Option<HybridTime>) {
     let at = client.time().wall().0 / 1_000 + seconds;
     let expires = HybridTime::at(quoit_ring::WallTime(at * 1_000));
     (item(&format!(r#""ends": {{"N": "{at}"}}"#)), Some(expires))
@@ -12,7 +12,7 @@ fn expiring(client: &mut Client, seconds: u64) -> (Item, Option<HybridTime>) {
 fn set_attribute(client: &mut Client, attribute: Option<&str>) {
     let set = |schema: &mut TableSchema| schema.expiry_attribute = attribute.map(str::to_owned);
     client.change_schema(set).expect("all are up");
-    let changed = client.schema().version;
+    let changed = client.schema().expiry_version;
     client.change_schema(|schema| schema.expiry_version = 0).expect("all are up");
     let schema = client.schema();
     assert_eq!((schema.is_expiry_pending, schema.expiry_version), (true, changed));

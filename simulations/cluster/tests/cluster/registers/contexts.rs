@@ -1,5 +1,7 @@
 //! A condition on a context is true exactly if nobody has written the key since, as long as nothing fails.
 
+use quoit_protocol::change::{RULES_LEASE_MS, bind_context};
+
 use super::*;
 use crate::world::{WEST_AND_EAST, delete};
 
@@ -67,4 +69,25 @@ fn the_context_of_an_absent_key_does_not_fit_again_after_a_write_a_deletion_and_
     assert!(!refused.is_done);
     assert_eq!(refused.context, client.world.get(at, table, "k").expect("all are up").context);
     assert!(client.put_at(at, KeyCondition::Context(refused.context), "new").is_done);
+}
+
+#[test]
+fn a_bound_context_fits_only_while_its_record_is_certainly_in_force() {
+    let mut client = Client::new(1, 5);
+    let [at, second, _] = client.coordinators("k");
+    let fits = |client: &mut Client, epoch| {
+        let context = client.put_at(at, KeyCondition::Any, "v").context;
+        client.put_at(at, KeyCondition::Context(bind_context(&context, epoch)), "w").is_done
+    };
+    let earlier = client.world.record(at).epoch;
+    client.world.table("other", options(ConflictPolicy::Latest));
+    let present = client.world.record(at).epoch;
+    assert!(!fits(&mut client, earlier));
+    assert!(fits(&mut client, present));
+    for other in client.world.ids().into_iter().filter(|id| ![at, second].contains(id)) {
+        client.world.cut(at, other);
+        client.world.cut(second, other);
+    }
+    client.world.run_ms(RULES_LEASE_MS);
+    assert!(!fits(&mut client, present));
 }

@@ -88,6 +88,7 @@ impl<'a> Bookkeeping<'a> {
 impl Computed {
     /// Deletes the value if it has expired, with an event of its own. An intent delays that until its release.
     pub(super) fn expire(&mut self, basis: &Basis<'_>) {
+        self.renew_outdated_expiry(basis);
         let value = self.version.as_ref().filter(|it| has_expired(it, basis.judged_at));
         let Some(value) = value.filter(|_| self.intent().is_none()) else { return };
         if let Bookkeeping::Decision { .. } = basis.bookkeeping {
@@ -110,6 +111,22 @@ impl Computed {
         (self.version, self.value, self.item) =
             (Some(Version::new(dot, Content::Tombstone, None)), None, None);
         self.is_due = true;
+    }
+
+    /// Does the work of the expiry pass for an item that would expire by an earlier attribute. Nothing may refuse that.
+    fn renew_outdated_expiry(&mut self, basis: &Basis<'_>) {
+        let version = self.version.as_ref().filter(|it| basis.doubts_end_of(it));
+        let Some(version) = version.filter(|_| self.intent().is_none()) else { return };
+        let expires = self.bytes().and_then(|bytes| basis.expiry_of_value(bytes));
+        // No node has drawn this dot. The event needs a stamp of its own.
+        let dot = Dot { actor: Actor(version.dot.actor.0.wrapping_add(1)), ..version.dot };
+        let renewed = Version::new(dot, version.content.clone(), expires);
+        if has_expired(&renewed, basis.judged_at) {
+            return;
+        }
+        let rows = basis.rows_of(self.bytes()).flatten().collect();
+        self.note(EventCause::Put, Stamp { dot, change: ChangeName::of_dot(dot) }, rows, basis);
+        (self.version, self.is_due) = (Some(renewed), true);
     }
 
     /// Notes in the extension that a write is about to replace the value. `value` is the new one.
@@ -285,6 +302,8 @@ impl Basis<'_> {
                 Some(Ok(IndexRow { index: index.id, sort: entry.key.sort }))
             }
             Ok(_) => None,
+            // An edit is refused if it sets such an attribute. An item that is older than the index only has no entry.
+            Err(_) if table.schema.is_some() => None,
             Err(error) => Some(Err(error)),
         };
         indexes.filter_map(row).collect::<Vec<_>>().into_iter()

@@ -50,6 +50,8 @@ fn basis<'a>() -> Basis<'a> {
         expires: &|_| None,
         key: &KEY,
         rules: None,
+        doubts_expiries_after: None,
+        is_in_force: &|_| true,
         bookkeeping: Bookkeeping::None,
         floor: HybridTime::ZERO,
         value_bytes_max: 1 << 20,

@@ -1,0 +1,191 @@
+//! The client's part in keeping a rule of the cluster record from deleting anything after its end. For nodes.
+//!
+//! A worker binds each deletion to an epoch that has its rule. The client that ends a rule waits until no round can be made under an
+//! earlier epoch, or until the nodes that could make one have lost their lease.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, ready};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use quoit_objects::{Answered, Cluster, Directory, Failed, Tuning, ViewCache};
+pub use quoit_objects::{ObjectWalk, Retries};
+use quoit_protocol::change::{KeyCondition, RULES_LEASE_MS, bind_context};
+use quoit_protocol::{AskRecord, ClientRequest, FailureCode};
+use quoit_ring::{ClusterRecord, Level, NodeId, TableId, VnodeIndex};
+use quoit_session::{Answer, OperationError, Request, Trail, own_refusal};
+use tokio::time::{Instant, sleep, timeout_at};
+
+pub use crate::expiry_pass::ExpiryPass;
+use crate::objects::Objects;
+use crate::{Client, Table, TableChangeError};
+
+/// The setting of a bucket that holds its lifecycle rules.
+pub const LIFECYCLE_SETTING: &str = "lifecycle";
+/// The lease of the nodes, and a margin for the delay of the ping that has renewed it.
+pub(crate) const LEASE: Duration = Duration::from_millis(RULES_LEASE_MS + 500);
+/// How long a majority of the voters may take to follow a record that they have decided.
+const VOTERS_PATIENCE: Duration = Duration::from_secs(10);
+/// First pause before a member that is behind is asked again. It doubles each time.
+const ASK_PAUSE: Duration = Duration::from_millis(5);
+
+/// The members that are known to follow a record, or a later one.
+pub(crate) struct Followers<'a> {
+    record: &'a ClusterRecord,
+    nodes: BTreeSet<NodeId>,
+    unanswered: FuturesUnordered<BoxFuture<'a, NodeId>>,
+}
+
+impl<'a> Followers<'a> {
+    pub(crate) fn of(client: &'a Client, record: &'a ClusterRecord) -> Self {
+        let wait = |node| async move {
+            let mut pause = ASK_PAUSE;
+            loop {
+                let theirs =
+                    client.ask_node(node, AskRecord {}).await.ok().and_then(|it| it.record);
+                if theirs.is_some_and(|it| it.epoch >= record.epoch) {
+                    return node;
+                }
+                sleep(pause).await;
+                pause *= 2;
+            }
+        };
+        let unanswered = record.members.iter().map(|member| wait(member.id).boxed()).collect();
+        Self { record, nodes: BTreeSet::new(), unanswered }
+    }
+
+    /// Asks the members until enough of them follow, but no longer than `patience`. Returns whether enough do.
+    pub(crate) async fn wait(
+        &mut self,
+        patience: Duration,
+        is_enough: impl Fn(&Self) -> bool,
+    ) -> bool {
+        let deadline = Instant::now() + patience;
+        while !is_enough(self) {
+            let Ok(Some(node)) = timeout_at(deadline, self.unanswered.next()).await else {
+                return false;
+            };
+            self.nodes.insert(node);
+        }
+        true
+    }
+
+    pub(crate) fn are_all(&self) -> bool {
+        self.unanswered.is_empty()
+    }
+
+    /// Whether the other members are too few for a round in this virtual node of a table.
+    pub(crate) fn prevail_in(&self, table: TableId, vnode: VnodeIndex) -> bool {
+        // While the table's N changes, a client's record shows only some of its replicas.
+        let Some(table) = self.record.table_by_id(table).filter(|it| !it.is_rescaled) else {
+            return self.are_all();
+        };
+        let replicas = self.record.primaries(vnode, table.placement());
+        let behind = replicas.filter(|node| !self.nodes.contains(node)).count();
+        2 * behind <= self.record.replica_count(vnode, table.placement())
+    }
+
+    /// A member that is not known to follow, if there is one.
+    pub(crate) fn straggler(&self) -> Option<NodeId> {
+        self.record.members.iter().map(|member| member.id).find(|node| !self.nodes.contains(node))
+    }
+
+    fn have_most_voters(&self) -> bool {
+        let voters = &self.record.voters;
+        2 * voters.iter().filter(|node| self.nodes.contains(node)).count() > voters.len()
+    }
+}
+
+impl Client {
+    /// Waits until no node deletes keys of a table by the rules of an earlier record than this one.
+    pub(crate) async fn outlast_earlier_rules(
+        &self,
+        record: &ClusterRecord,
+        table: TableId,
+    ) -> Result<(), TableChangeError> {
+        let mut followers = Followers::of(self, record);
+        if !followers.wait(VOTERS_PATIENCE, Followers::have_most_voters).await {
+            return Err(TableChangeError::Unknown { trail: Trail::default() });
+        }
+        // From here on, no node with an earlier record can renew its lease.
+        followers
+            .wait(LEASE, |it| record.vnodes.all().all(|vnode| it.prevail_in(table, vnode)))
+            .await;
+        Ok(())
+    }
+}
+
+impl Table {
+    /// The objects of this bucket. Their deletions and aborts succeed only while a setting is as in this handle's definition.
+    pub fn objects_under(&self, setting: &'static str) -> Objects {
+        let tuning = Tuning::of(&self.definition, &Client::of_table(self).limits());
+        let cluster =
+            Arc::new(BoundCluster { inner: self.cluster(), table: self.clone(), setting });
+        let directory = Directory::new(cluster, self.definition.id, tuning, ViewCache::default());
+        Objects::new(directory, self.definition.code())
+    }
+}
+
+/// A cluster that binds the context of each change to an epoch in which a setting of a bucket is unchanged.
+#[derive(Debug)]
+struct BoundCluster {
+    inner: Arc<dyn Cluster>,
+    table: Table,
+    setting: &'static str,
+}
+
+impl BoundCluster {
+    fn setting_in<'a>(&self, table: Option<&'a quoit_ring::Table>) -> Option<&'a String> {
+        table?.bucket.as_ref()?.settings.get(self.setting)
+    }
+}
+
+impl Cluster for BoundCluster {
+    fn perform(
+        &self,
+        request: Request,
+        level: Option<Level>,
+    ) -> BoxFuture<'static, Result<Answered, Failed>> {
+        let ClientRequest::ChangeKey(change) = request.message() else {
+            return self.inner.perform(request, level);
+        };
+        let client = Client::of_table(&self.table);
+        let record = client.record();
+        let definition = self.table.definition();
+        if self.setting_in(record.table_by_id(definition.id)) != self.setting_in(Some(definition)) {
+            let failure = own_refusal(
+                FailureCode::Conflict,
+                "the rules of the bucket have changed".to_owned(),
+            );
+            let error = OperationError::Refused { failure, trail: Trail::default() };
+            return ready(Err(Failed { error, change: None })).boxed();
+        }
+        let mut change = change.clone();
+        if let KeyCondition::Context(context) = &mut change.condition {
+            *context = bind_context(context, record.epoch);
+        }
+        let asked = self.inner.perform(Request::new(change), level);
+        Box::pin(async move {
+            let answered = asked.await?;
+            if matches!(&answered.answer, Answer::Changed(changed) if !changed.is_done) {
+                // The epoch may be over. If this fails, so does the caller's next attempt.
+                let _ = client.refresh_record().await;
+            }
+            Ok(answered)
+        })
+    }
+
+    fn sleep(&self, ms: u64) -> BoxFuture<'static, ()> {
+        self.inner.sleep(ms)
+    }
+
+    fn elapsed_ms(&self) -> u64 {
+        self.inner.elapsed_ms()
+    }
+
+    fn random(&self) -> u128 {
+        self.inner.random()
+    }
+}
