@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feed, Phase, Tracking};
+use super::{Feed, Phase, Tracking, draw_id};
 use crate::{ClusterRecord, Epoch, TableId, WallTime};
 
 /// A sweep that a table needs. If the table needs an equal one in a later record, the work so far still counts.
@@ -111,11 +111,16 @@ impl Tracking {
         }
     }
 
-    fn age(&mut self, now: WallTime) {
+    fn age(&mut self, now: WallTime, next_id: &mut TableId) {
+        let had_feeds = !self.feeds.is_empty();
         for feed in self.feeds.iter_mut().filter(|feed| feed.phase == Phase::Ended) {
             feed.ended.get_or_insert(now);
         }
         self.feeds.retain(|feed| feed.expires().is_none_or(|expires| now < expires));
+        // Events from before a shorter retention are still stored. They go with the log, unless indexes use its lanes.
+        if had_feeds && self.feeds.is_empty() && self.indexes.is_empty() {
+            self.log = draw_id(next_id);
+        }
     }
 }
 
@@ -137,7 +142,7 @@ impl ClusterRecord {
         let mut tracking = Tracking::clone(&before);
         match step {
             TrackingStep::Swept { .. } => tracking.on_swept(step, self.epoch),
-            TrackingStep::Age(now) => tracking.age(*now),
+            TrackingStep::Age(now) => tracking.age(*now, &mut self.table_id_next),
             TrackingStep::Interrupt if tracking.is_publishing() => {
                 tracking.interrupt(self.epoch, &mut self.table_id_next);
             }

@@ -42,12 +42,27 @@ pub struct LaneState {
     pub next_numbers: Vec<(FeedId, u64)>,
     /// No event of this or an earlier batch was made later.
     pub made_until: HybridTime,
-    /// When this batch expires. No earlier one expires later.
+    /// When this batch expires. No earlier one expires later, back to the latest cut.
     pub expires: HybridTime,
     /// The feed in which this batch has numbers; `None` if it has none.
     pub feed: Option<FeedId>,
     /// The latest batch. With each event: whether it has a number.
     pub events: Vec<(LaneEvent, bool)>,
+    /// The cuts, in the order of their batches. Since peer protocol 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cuts: Vec<Cut>,
+}
+
+/// A batch that expires before earlier ones: the retention has become shorter, or the clocks were ahead. It leaves a gap, so from its
+/// expiry on, no earlier event counts as the oldest one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    /// The feed of the batch.
+    pub feed: FeedId,
+    /// The number of the batch's first event.
+    pub first: u64,
+    /// When the batch expires.
+    pub expires: HybridTime,
 }
 
 /// Successive events of a lane in one feed.

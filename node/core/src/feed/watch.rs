@@ -279,7 +279,7 @@ impl Watches {
     fn advance(&mut self, id: u64, turn: &mut Turn<'_>) -> usize {
         let read = self.reads.get_mut(&id).expect("the caller has looked it up");
         let lane = self.lanes.get_mut(&read.lane).expect("the caller has looked it up");
-        let step = read.next_step(lane.tail.as_ref(), &self.batches, turn.instant());
+        let step = read.next_step(lane.tail.as_ref(), &self.batches, turn);
         let timer = (read.wait_until, Timer::Read(id));
         if !matches!(step, Step::Park) {
             self.timers.remove(&timer);

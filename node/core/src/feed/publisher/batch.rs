@@ -3,11 +3,18 @@
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::{Feed, Tracking};
 
-use crate::feed::lane::{BATCH_EVENTS_MAX, LaneState, PARTITION_EVENTS};
+use crate::coordinator::expiry::corrected_time;
+use crate::feed::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
+use crate::messages::handshake::RULES_SINCE;
 use crate::messages::tasks::LaneEvent;
+use crate::turn::Turn;
 
 /// Maximum size of a batch with more than one event.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
+/// By how much a batch may outlast its retention to need no cut, in milliseconds. The clocks of publishers differ a little.
+const OVERTIME_MS_MAX: u64 = 60_000;
+/// Maximum number of cuts in the state of a lane.
+const CUTS_MAX: usize = 32;
 
 /// What a batch can still take.
 pub(super) struct Room {
@@ -44,12 +51,12 @@ impl Room {
     }
 }
 
-/// The state of a lane with these events as its next batch. `now` is the corrected clock.
+/// The state of a lane with these events as its next batch.
 pub(super) fn next_state(
     last: &LaneState,
     events: Vec<LaneEvent>,
     tracking: &Tracking,
-    now: HybridTime,
+    turn: &Turn<'_>,
 ) -> LaneState {
     let feed = tracking.feed();
     let has_number =
@@ -63,13 +70,40 @@ pub(super) fn next_state(
     let mut next_numbers = last.next_numbers.clone();
     next_numbers.retain(|(id, _)| Some(*id) >= oldest && Some(*id) != feed.map(|feed| feed.id));
     next_numbers.extend(feed.map(|feed| (feed.id, last.next_number(feed.id) + count)));
-    LaneState {
+    let mut next = LaneState {
         sequence: last.sequence + 1,
         next_numbers,
         made_until: events.iter().map(LaneEvent::made_at).fold(last.made_until, HybridTime::max),
-        // Readers find the oldest event by a binary search, so batches must expire in their order.
-        expires: feed.map_or(last.expires, |feed| now.plus_ms(feed.retention_ms).max(last.expires)),
+        expires: last.expires,
+        cuts: last.cuts.iter().copied().filter(|cut| Some(cut.feed) >= oldest).collect(),
         feed: feed.map(|feed| feed.id),
         events: events.into_iter().zip(numbered).collect(),
+    };
+    if let Some(feed) = feed {
+        set_expiry(&mut next, feed, last.next_number(feed.id), turn);
     }
+    next
+}
+
+/// Gives the batch that begins with the number `first` its expiry. Readers find the oldest event by a binary search, so batches must
+/// expire in their order, unless a cut says otherwise.
+fn set_expiry(state: &mut LaneState, feed: &Feed, first: u64, turn: &Turn<'_>) {
+    let now = corrected_time(turn);
+    let expires = now.plus_ms(feed.retention_ms);
+    // Of the cuts that have passed, only the latest one matters.
+    if let Some(&passed) = state.cuts.iter().rfind(|cut| cut.feed == feed.id && cut.expires <= now)
+    {
+        state.cuts.retain(|cut| cut.feed != feed.id || cut.first >= passed.first);
+    }
+    // A node of an earlier release could not decode the state.
+    let knows_cuts =
+        |node| node == turn.own() || turn.cluster.liveness.has_spoken(node, RULES_SINCE);
+    if state.expires > expires.plus_ms(OVERTIME_MS_MAX)
+        && state.cuts.len() < CUTS_MAX
+        && turn.cluster.consensus.members().all(knows_cuts)
+    {
+        state.cuts.push(Cut { feed: feed.id, first, expires });
+        state.expires = expires;
+    }
+    state.expires = state.expires.max(expires);
 }

@@ -21,7 +21,6 @@ use super::Tasks;
 use super::backlog::Backlog;
 use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
-use crate::coordinator::expiry::corrected_time;
 use crate::feed::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
 use crate::random::Random;
@@ -335,7 +334,7 @@ impl Publisher {
     }
 
     fn append(&mut self, events: Vec<LaneEvent>, around: &mut Surroundings<'_, '_>) {
-        let state = next_state(&self.state, events, around.tracking, corrected_time(around.turn));
+        let state = next_state(&self.state, events, around.tracking, around.turn);
         self.write(Arc::new(state), around);
     }
 

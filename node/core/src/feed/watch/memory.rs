@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quoit_protocol::feed::FeedEvent;
+use quoit_ring::HybridTime;
 use quoit_ring::tracking::FeedId;
 
-use crate::feed::lane::{Batch, FIRST_NUMBER, LaneId, LaneState};
+use crate::feed::lane::{Batch, Cut, FIRST_NUMBER, LaneId, LaneState};
 use crate::time::Instant;
 
 /// Maximum size of all recent batches.
@@ -18,6 +19,7 @@ const RECENT_MS: u64 = 10_000;
 pub(super) struct Tail {
     pub(super) sequence: u64,
     next_numbers: Vec<(FeedId, u64)>,
+    cuts: Vec<Cut>,
     /// The numbered events of the state. They may not be stored yet.
     pub(super) latest: Option<(FeedId, Arc<Batch>)>,
     /// This feed and all earlier ones get no further events.
@@ -40,7 +42,19 @@ type BatchId = (LaneId, FeedId, u64);
 impl Tail {
     pub(super) fn of(state: &LaneState, ended: Option<FeedId>) -> Self {
         let latest = state.numbered().map(|(feed, batch)| (feed, Arc::new(batch)));
-        Self { sequence: state.sequence, next_numbers: state.next_numbers.clone(), latest, ended }
+        Self {
+            sequence: state.sequence,
+            next_numbers: state.next_numbers.clone(),
+            cuts: state.cuts.clone(),
+            latest,
+            ended,
+        }
+    }
+
+    /// The number from which on the events of a feed that are left at this time have no gap.
+    pub(super) fn gapless_from(&self, feed: FeedId, at: HybridTime) -> u64 {
+        let passed = self.cuts.iter().rfind(|cut| cut.feed == feed && cut.expires < at);
+        passed.map_or(FIRST_NUMBER, |cut| cut.first)
     }
 
     /// The number after the last event of a feed.

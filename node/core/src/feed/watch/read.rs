@@ -97,14 +97,18 @@ impl LaneRead {
         &mut self,
         tail: Option<&Tail>,
         batches: &RecentBatches,
-        now: Instant,
+        turn: &Turn<'_>,
     ) -> Step {
+        let now = turn.instant();
         let Some(tail) = tail else { return Step::Refresh };
         let (end, stored_end) = (tail.end(self.feed), tail.stored_end(self.feed));
         self.place = match self.place {
             Place::End | Place::Oldest if !self.is_fresh => return Step::Refresh,
             Place::End => Place::Known { first: end, next: end },
-            Place::Oldest => Place::Between { low: FIRST_NUMBER, high: stored_end },
+            Place::Oldest => {
+                let soon = corrected_time(turn).plus_ms(OLDEST_LIFE_MS_MIN);
+                Place::Between { low: tail.gapless_from(self.feed, soon), high: stored_end }
+            }
             place @ (Place::Between { .. } | Place::Known { .. }) => place,
         };
         let (first, next) = match self.place {

@@ -347,10 +347,16 @@ fn a_feed_ends_after_its_last_event_and_leaves_the_record_after_its_retention() 
     it.world.run_ms(500);
     assert_eq!(it.world.read(other, it.table, name), ["last"]);
     assert_eq!(it.shown_events(), [format!("put {name}:  -> last")]);
+    let log = it.tracking().log;
     for (hours, feeds) in [(23, 1), (25, 0)] {
         it.world.ids().into_iter().for_each(|id| it.world.skew(id, hours * 3_600_000));
         it.world.run_ms(65_000);
         assert_eq!(it.tracking().feeds.len(), feeds);
+        assert_eq!(
+            it.world.record(other).table_by_id(log).is_some(),
+            feeds > 0,
+            "its events go too"
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use quoit_protocol::feed::{
 };
 use quoit_protocol::{ChangeTables, ClientResponse, Failure, FailureCode, TableChange};
 use quoit_ring::NodeId;
-use quoit_ring::tracking::{Feed, FeedId, Lane, TrackingChange};
+use quoit_ring::tracking::{Feed, FeedId, FeedOptions, Lane, TrackingChange};
 
 use super::{Tracked, feed, shown};
 use crate::world::{named, node, put};
@@ -271,4 +271,28 @@ fn the_readers_of_many_lanes_cause_few_operations_at_a_time() {
         requests.iter().all(|request| world.answer(*request).is_some())
     });
     assert!(requests.into_iter().all(|request| it.lane_page(request).is_ok()));
+}
+
+#[test]
+fn each_event_has_the_retention_of_its_time_and_no_gap_follows_the_oldest() {
+    const HOUR_MS: u64 = 3_600_000;
+    let mut it = Tracked::new(6, vec![feed(1)]);
+    for (hours, keys) in [(720, 0..3), (1, 3..6), (48, 6..9)] {
+        let mut options = FeedOptions::default();
+        options.retention_ms = Some(hours * HOUR_MS);
+        let tracking = vec![TrackingChange::EnableFeed(options)];
+        let since = it.world.record(node(1)).epoch;
+        let change = TableChange::Track { name: "t".to_owned(), tracking, since };
+        it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+        it.world.run_ms(500);
+        it.write_apart(keys);
+        it.world.run_ms(500);
+    }
+    for (hours, oldest) in [(0, 1), (2, 7), (47, 7), (49, 10)] {
+        it.world.ids().into_iter().for_each(|id| it.world.skew(id, hours * HOUR_MS as i64));
+        it.world.run_ms(11_000);
+        assert_eq!(it.read_page(node(2), it.lane_read(LanePosition::Oldest)).first, oldest);
+        let brief = it.read_page(node(3), it.lane_read(LanePosition::Number(4)));
+        assert_eq!(brief.outcome == LaneOutcome::Expired, hours > 0);
+    }
 }
