@@ -22,6 +22,8 @@ pub const DOCUMENT_BYTES_MAX: usize = 256 << 20;
 const MAGIC: [u8; 8] = *b"QUOITDOC";
 const VERSION: u16 = 1;
 pub(crate) const HEADER_BYTES: usize = 28;
+/// The unit in which most file systems give space to files.
+const BLOCK_BYTES: u64 = 4_096;
 const COPIES: [&str; 2] = ["a", "b"];
 
 /// A loaded document.
@@ -260,7 +262,7 @@ impl SmallFile {
             Err(error) if self.overwrites && is_full(&error) => {
                 // The incomplete file takes space.
                 let _ = self.disk.remove(&temporary);
-                if !self.overwrite(&path, &content)? {
+                if !self.overwrite(&path, &content)? && !self.recreate(&path, &content)? {
                     return Err(error);
                 }
             }
@@ -289,6 +291,27 @@ impl SmallFile {
         file.write_all_at(content, 0)?;
         file.sync_data()?;
         Ok(true)
+    }
+
+    /// Replaces a copy of an urgent document in the blocks that its removal frees, if they are enough. Returns whether it did.
+    /// Meanwhile the other copy is intact.
+    fn recreate(&self, path: &str, content: &[u8]) -> io::Result<bool> {
+        let Some(file) = self.disk.open(path).ok().filter(|_| self.frees_spares) else {
+            return Ok(false);
+        };
+        let length = file.len()?;
+        if length.div_ceil(BLOCK_BYTES) != (content.len() as u64).div_ceil(BLOCK_BYTES) {
+            return Ok(false);
+        }
+        let former = read_twice(&*file, length as usize)?;
+        // An open file would keep its blocks.
+        drop(file);
+        let written = self.write_new(path, content);
+        if written.is_err() {
+            // If this fails too, the next load or save writes the copy again.
+            let _ = self.write_new(path, &former);
+        }
+        written.map(|()| true)
     }
 
     fn path(&self, index: usize) -> String {

@@ -165,3 +165,22 @@ fn a_full_disk_leaves_the_old_document() {
     document(&disk).save(b"third").unwrap();
     assert_eq!(&loaded(&disk).bytes[..], b"third");
 }
+
+#[test]
+fn an_urgent_document_changes_its_length_on_a_full_disk_and_survives_a_crash_meanwhile() {
+    for at in 0.. {
+        let disk = saved_twice();
+        disk.limit(Some(disk.used_bytes()));
+        assert!(document(&disk).urgent().save(&[7; 2000]).is_err());
+        assert_eq!(loaded(&disk).repaired, None);
+        disk.crash_after_operations(at);
+        let is_saved = document(&disk).urgent().save(b"third").is_ok();
+        assert!(is_saved || disk.has_crashed());
+        disk.crash();
+        let found = loaded(&disk).bytes;
+        assert!(found == "third" || (found == "second" && !is_saved), "{at}: {found:?}");
+        if is_saved {
+            break;
+        }
+    }
+}

@@ -181,7 +181,7 @@ impl StorageRequest {
         let Self::Save { name, bytes } = self else {
             unreachable!("only documents are saved beside the writer");
         };
-        let saved = SmallFile::new(disk.clone(), name).overwriting().save(&bytes);
+        let saved = SmallFile::new(disk.clone(), name).urgent().save(&bytes);
         StorageAnswer::Saved(saved.map_err(|error| with_sources(&error)))
     }
 

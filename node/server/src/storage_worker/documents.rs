@@ -73,6 +73,16 @@ mod tests {
     }
 
     #[test]
+    fn a_document_takes_the_space_of_the_spare_segment_on_a_full_disk() {
+        let twin = TwinDisk::new(1);
+        let disk: Arc<dyn Disk> = Arc::new(twin.clone());
+        disk.create_directory("log").unwrap();
+        disk.create("log/spare").unwrap().allocate(4_096).unwrap();
+        twin.limit(Some(twin.used_bytes()));
+        assert_eq!(save("first").request.save(&disk), StorageAnswer::Saved(Ok(())));
+    }
+
+    #[test]
     fn documents_leave_the_other_requests_in_their_order() {
         let lease =
             |time| request(StorageRequest::ExtendLease { lease: quoit_ring::HybridTime(time) });
