@@ -27,9 +27,11 @@ use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 
 pub use self::cut::cut_between;
-pub use self::evacuation::{EvacuationOutlook, blobs_to_evacuate, evacuation};
+pub use self::evacuation::{
+    EvacuationOutlook, blobs_to_evacuate, blobs_to_join, due_blobs, evacuation, rewrite,
+};
 pub use self::families::{Backlogs, Chosen, Outlook, choose_among, separation};
-pub use self::space::space_to_finish;
+pub use self::space::{space_to_finish, space_to_work};
 use self::stacks::{Stack, Stacks};
 use crate::file_list::{BASE, Border, Family, KeyRange, overlap};
 

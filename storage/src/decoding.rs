@@ -95,6 +95,7 @@ pub fn file_lists(bytes: &[u8]) {
     assert_eq!(list.encode(), sealed, "the encoding is canonical");
     let none = &std::collections::BTreeSet::new();
     let outlook = EvacuationOutlook {
+        is_disk_full: false,
         job_bytes: 1_000,
         room_bytes: 1 << 30,
         is_space_scarce: true,

@@ -192,6 +192,16 @@ pub trait Engine: Send + Sync {
     /// Whether the writer must slow down, so that flushes and compactions keep up.
     fn pressure(&self) -> Pressure;
 
+    /// What the disk can still take beside its reserve. Cheap enough for each write.
+    fn room(&self) -> Room {
+        Room::Ample
+    }
+
+    /// Whether a table keeps records about other data, so that deletions of that data write values to it.
+    fn is_bookkeeping(&self, _table: TableId) -> bool {
+        false
+    }
+
     /// Bytes on disk, and an estimate of the number of keys.
     fn size(&self) -> EngineSize;
 }
@@ -205,6 +215,18 @@ pub enum Pressure {
     Slow,
     /// The writer must stop until flushes and compactions have caught up.
     Halt,
+}
+
+/// The free space of a disk, compared with the reserve that flushes, deletions and reclaims need.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Room {
+    /// The whole reserve is free.
+    #[default]
+    Ample,
+    /// At least half of the reserve is free. New values are refused, except in bookkeeping tables.
+    Scarce,
+    /// Less is free. Only what deletions cannot do without is written.
+    Exhausted,
 }
 
 /// The size of the tables.

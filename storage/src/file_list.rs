@@ -33,7 +33,7 @@ pub struct FileList {
     pub generation: u64,
     /// The files contain the commit log up to this sequence.
     pub sequence: Sequence,
-    /// The sequence of the last mask. It may be later than `sequence`.
+    /// The sequence of the last mask, or of the last change by which a purge has removed entries. It may be later than `sequence`.
     pub masked: Sequence,
     /// Always has the shared family.
     families: BTreeMap<FamilyId, Family>,

@@ -66,6 +66,7 @@ mod record;
 mod registers;
 mod replay;
 mod report;
+mod room;
 mod rows;
 mod runs;
 mod scan;

@@ -2,10 +2,11 @@
 
 mod forecast;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use quoit_core::DiskSpace;
-use quoit_ring::bytes_text;
+use quoit_ring::{Companion, Table, TableId, bytes_text};
 use rustix::fs::statvfs;
 
 pub(crate) use forecast::Forecast;
@@ -32,26 +33,49 @@ pub(crate) fn needed_bytes(table_bytes: u64) -> u64 {
     FREE_BYTES_MIN.max(table_bytes / 2)
 }
 
+/// The tables to which deletions write values: catalogs of volumes, and hidden tables such as directories, records of uploads and
+/// feeds. The bytes of objects and volumes are data like any other.
+pub(crate) fn bookkeeping_tables(tables: &[Table]) -> BTreeSet<TableId> {
+    let candidates = tables.iter().filter(|table| table.owner.is_some() || table.has_volumes);
+    let mut ids: BTreeSet<TableId> = candidates.map(|table| table.id).collect();
+    for table in tables {
+        for companion in table.companions() {
+            let id = companion.of(table.id);
+            match companion {
+                Companion::Directory | Companion::Uploads | Companion::Backlog => ids.insert(id),
+                Companion::Chunks | Companion::Fragments(_) | Companion::Pieces => ids.remove(&id),
+            };
+        }
+    }
+    ids
+}
+
 /// Why an operator must act, if the disk is nearly full or will be. `snapshot_bytes` tells how much deleting the snapshots
-/// would free.
+/// would free. `invaded_reserve_bytes` is the size of the reserve, if less than that is free.
 pub(crate) fn problem(
     space: DiskSpace,
     table_bytes: u64,
+    invaded_reserve_bytes: Option<u64>,
     full_in_hours: Option<u64>,
     has_pending_backups: bool,
     snapshot_bytes: impl FnOnce() -> u64,
 ) -> Option<String> {
     let needed = needed_bytes(table_bytes);
     let (free, size) = (bytes_text(space.free_bytes), bytes_text(space.size_bytes));
-    let what = match full_in_hours {
+    let what = match (invaded_reserve_bytes, full_in_hours) {
+        (Some(reserve), _) => format!(
+            "the disk is full: {free} of {size} are free, and new values are refused below the reserve of {}, \
+             but deletions work and return their space",
+            bytes_text(reserve)
+        ),
         _ if space.free_bytes < needed => format!(
             "the disk is nearly full: {free} of {size} are free, and the node needs {}",
             bytes_text(needed)
         ),
-        Some(hours) => format!(
+        (None, Some(hours)) => format!(
             "the disk will be full in about {hours} h at this rate: {free} of {size} are free"
         ),
-        None => return None,
+        (None, None) => return None,
     };
     let snapshots = match snapshot_bytes() {
         0 => String::new(),
@@ -80,13 +104,34 @@ mod tests {
     }
 
     #[test]
+    fn catalogs_and_directories_are_bookkeeping_and_pieces_are_not() {
+        let table = |id| Table::new(TableId(id), "t", quoit_ring::TableOptions::default());
+        let tables = [
+            Table { has_volumes: true, ..table(1) },
+            Table { owner: Some(TableId(1)), ..table(2) },
+            Table { is_ordered: true, ..table(3) },
+            Table { owner: Some(TableId(3)), ..table(4) },
+        ];
+        assert_eq!(bookkeeping_tables(&tables), [1, 4].map(TableId).into());
+    }
+
+    #[test]
     fn too_little_space_for_compactions_is_a_problem_and_so_is_a_disk_that_fills_up() {
         let problem = |free_mib: u64, table_mib: u64, hours| {
             let space = DiskSpace { free_bytes: free_mib << 20, size_bytes: 100 << 30 };
-            problem(space, table_mib << 20, hours, hours.is_some(), || 3 << 30).unwrap_or_default()
+            problem(
+                space,
+                table_mib << 20,
+                (free_mib < 200).then_some(200 << 20),
+                hours,
+                hours.is_some(),
+                || 3 << 30,
+            )
+            .unwrap_or_default()
         };
         assert_eq!([problem(1_024, 0, None), problem(4_096, 8_192, None)], ["", ""]);
         assert!(problem(1_023, 0, None).contains("frees at least 3.0 GiB"));
+        assert!(problem(199, 0, None).contains("refused below the reserve of 200"));
         assert!(problem(4_095, 8_192, Some(9)).contains("needs 4.0 GiB"));
         assert!(problem(4_096, 0, Some(9)).contains("full in about 9 h"));
         assert!(problem(4_096, 0, Some(9)).contains("parts of backups wait"));

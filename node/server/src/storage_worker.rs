@@ -194,10 +194,7 @@ impl StorageWorker {
         let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
         let removal = Arc::new(Removal::default());
         let (compacted, asked, stop) = (freezer.clone(), removal.clone(), stopping.clone());
-        let reclaim = reclaim::ReclaimTrigger::new(
-            parts.reader.clone(),
-            freezer.tables().directory().to_owned(),
-        );
+        let reclaim = reclaim::ReclaimTrigger::new(parts.reader.clone());
         let work = move || compact_loop(&compacted, &asked, reclaim, &stop);
         threads.push(spawn("quoit-compact", Box::new(work))?);
         let worker = Self {

@@ -17,7 +17,7 @@ use quoit_server::storage_worker::compaction_threads;
 use quoit_storage::disk::Disk;
 use quoit_storage::small_file::{SmallFile, SmallFileError};
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
-use quoit_storage_files::tables::{OpenReport, Tables, TablesOptions, remove_leftovers};
+use quoit_storage_files::tables::{Budget, OpenReport, Tables, TablesOptions, remove_leftovers};
 
 use super::ServeError;
 use super::parts::random;
@@ -343,6 +343,8 @@ pub(super) fn open_tables(
     let checkpointed = listed.iter().any(|name| name.starts_with(store::CHECKPOINT_FILE));
     let options = TablesOptions {
         expect_existing: has_served,
+        budget: Some(Budget::of(path).map_err(failed_in(path))?),
+        segment_bytes: share(config.storage.segment_bytes, shards),
         block_cache_bytes: share(config.storage.block_cache_bytes, shards),
         row_cache_bytes: share(config.storage.row_cache_bytes, shards),
         memtable_bytes: share(config.storage.memtable_bytes, shards),

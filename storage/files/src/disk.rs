@@ -271,11 +271,15 @@ impl DiskFile for OpenFile {
 
 /// The space that this process may still use on a file's disk; `None` if the system does not report it.
 pub(crate) fn free_bytes(file: &File) -> Option<u64> {
-    let space = rustix::fs::fstatvfs(file).ok().filter(|space| space.f_blocks > 0)?;
+    usable_bytes(&rustix::fs::fstatvfs(file).ok()?)
+}
+
+/// As [`free_bytes`], from the system's figures.
+pub(crate) fn usable_bytes(space: &rustix::fs::StatVfs) -> Option<u64> {
     // Some file systems reserve blocks for the superuser.
     let is_superuser = rustix::process::geteuid().is_root();
     let blocks = if is_superuser { space.f_bfree } else { space.f_bavail };
-    Some(blocks.saturating_mul(space.f_frsize))
+    (space.f_blocks > 0).then(|| blocks.saturating_mul(space.f_frsize))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! | `row_cache`, `key_filter`, `pinned` | rows, filters and indexes in memory, so that a get reads few blocks or none |
 //! | `merge`, `output` | reading several runs as one, and writing new files |
 //! | `blobs`, `evacuation` | out-of-line values in files of their own, and the return of their space |
+//! | `budget`, `space`, `purge` | the free space of the file system, its reserve, and the way out of a full disk |
 //! | `commit`, `list_copies` | changing the list durably, and deleting files |
 //! | `open`, `guard`, `marker` | opening: verify the files, and rebuild the tables if they cannot be trusted |
 //! | `migration` | the tables of earlier releases |
@@ -28,7 +29,7 @@
 //! # Sequences
 //!
 //! A flush writes the closed memtables in their order. So the files always contain a prefix of the log, and the list says
-//! where it ends. Only masks may be ahead of it. During a replay, inserts up to this end are skipped: a read searches memtables first, and would take an
+//! where it ends. Only masks and purges may be ahead of it. During a replay, inserts up to this end are skipped: a read searches memtables first, and would take an
 //! old record for the newest.
 //!
 //! All entries of a memtable whose last sequence is `s` get lsm-tree's number `s + 2^32`, and keep it. So of two versions of a
@@ -54,6 +55,7 @@
 
 mod blobs;
 mod blocks;
+mod budget;
 mod commit;
 mod compaction;
 mod engine;
@@ -77,9 +79,11 @@ mod open;
 mod options;
 mod output;
 mod pinned;
+mod purge;
 mod reported;
 mod row_cache;
 mod scan;
+mod space;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -109,9 +113,11 @@ use self::{
     pinned::BlockReader,
     reported::Reported,
     row_cache::RowCache,
+    space::Space,
     view::Views,
 };
 use crate::file_operations::{FileOperations, FileSystem};
+pub use budget::{Balance, Budget};
 pub use compaction::Reclaim;
 pub use excision::Excision;
 pub use figures::{FileContents, TablesWork};
@@ -151,6 +157,7 @@ pub struct Tables {
     flushed_bytes: AtomicU64,
     compactions: Compactions,
     evacuations: Evacuations,
+    space: Space,
     /// Locked throughout a commit.
     commits: Mutex<Commits>,
     /// The number of the next new file.
@@ -183,9 +190,10 @@ impl Tables {
     fn new(
         paths: TablesPaths,
         Opened { contents: Contents { list, tables }, blocks, lock }: Opened,
-        options: TablesOptions,
+        mut options: TablesOptions,
         operations: Arc<dyn FileOperations>,
     ) -> Tables {
+        let space = Space::new(&mut options);
         let next_number = list.checksums().last_key_value().map_or(0, |(number, _)| number + 1);
         let blobs = list.blobs().iter().map(|(number, listed)| {
             (*number, Arc::new(BlobFile::new(paths.table(*number), *listed)))
@@ -207,6 +215,7 @@ impl Tables {
             flushed_bytes: AtomicU64::new(0),
             compactions: Compactions::default(),
             evacuations: Evacuations::of(&files.blobs),
+            space,
             masks: Masks::default(),
             wanted: Mutex::default(),
             commits: Mutex::new(Commits::after(files.clone())),

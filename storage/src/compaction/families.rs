@@ -51,12 +51,16 @@ impl Backlogs {
 }
 
 /// Chooses the next job of any family; `None` if none is due beside the running ones. The family that slows writers down most
-/// goes first, then the one with most runs. A job that only a reclaim needs goes last.
+/// goes first, then the one with most runs. A job that only a reclaim needs goes last, unless space is short.
 pub fn choose_among(list: &FileList, backlogs: &Backlogs, outlook: &Outlook<'_>) -> Option<Chosen> {
     let reclaimed_age = |id| outlook.reclaim.filter(|(of, _)| *of == id).map(|(_, age)| age);
     let mut due: Vec<_> = backlogs.0.iter().map(|(id, (it, limits))| (*id, it, limits)).collect();
     due.retain(|(id, backlog, _)| backlog.bytes > 0 || reclaimed_age(*id).is_some());
     due.sort_by_key(|(_, backlog, _)| Reverse((backlog.bytes > 0, backlog.lag, backlog.runs)));
+    if outlook.is_short_of_space {
+        // The reclaim frees the space without which the other jobs may fail. Only writers that wait are more urgent.
+        due.sort_by_key(|(id, backlog, _)| reclaimed_age(*id).is_none() && backlog.lag == 0);
+    }
     due.into_iter().find_map(|(id, _, limits)| {
         let running: Vec<Job> =
             outlook.running.iter().filter_map(|it| it.get(&id).cloned()).collect();

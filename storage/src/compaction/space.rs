@@ -6,7 +6,18 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use crate::file_list::{Family, KeyRange};
+use crate::file_list::{Family, FileList, KeyRange};
+
+/// Estimates how much the files grow before a reclaim or an evacuation frees anything. A reclaim goes through the keys in order,
+/// so it has begun one file of each run at a time. An evacuation copies at most one blob file.
+pub fn space_to_work(list: &FileList) -> u64 {
+    let of_family = |family: &Family| {
+        let runs = family.runs().iter();
+        runs.filter_map(|run| run.pieces.iter().map(|piece| piece.file.bytes).max()).sum()
+    };
+    let blobs = list.blobs().values().map(|blob| blob.bytes);
+    list.families().values().map(of_family).chain(blobs).max().unwrap_or(0)
+}
 
 /// Estimates the free space that the rest of a job's inputs needs, after the job has written `written_bytes` for a range of keys and
 /// of ages. `None` if the job frees as much as it has written.

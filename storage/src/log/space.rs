@@ -17,8 +17,16 @@ impl Log {
 
     /// Like [`Log::append`], but may take space of the reserve. For a short record that frees space.
     pub fn append_urgently(&mut self, payload: &[u8]) -> Result<Sequence, LogError> {
+        self.append_all_urgently([payload])
+    }
+
+    /// Like [`Log::append_urgently`], for a batch.
+    pub fn append_all_urgently<'a>(
+        &mut self,
+        payloads: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Sequence, LogError> {
         self.is_urgent = true;
-        let appended = self.append([payload]);
+        let appended = self.append(payloads);
         self.is_urgent = false;
         appended
     }
@@ -55,7 +63,7 @@ impl Log {
             self.is_urgent || self.is_unused() || !self.is_short() || !has_older
         } else {
             // Without any record, nothing waits for a flush.
-            self.is_unused() && !has_older
+            self.is_urgent || (self.is_unused() && !has_older)
         }
     }
 

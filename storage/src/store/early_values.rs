@@ -10,6 +10,7 @@ use quoit_ring::HybridTime;
 
 use super::held::Held;
 use super::mutation::UNREADABLE;
+use super::room::NO_ROOM;
 use super::{Mutation, MutationOutcome, Reader, Writer};
 use crate::layout::StoredKey;
 use crate::version::{Dot, OutOfLineValue, SiblingSet};
@@ -21,6 +22,9 @@ impl Writer {
         let Ok(held) = self.held(&key, placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
+        if !self.has_room() && values.iter().any(|value| !held.set.holds(value.dot)) {
+            return MutationOutcome::Refused(NO_ROOM);
+        }
         for OutOfLineValue { dot, bytes } in values {
             let at = key.value_key(dot);
             let mut held_versions = held.set.versions().iter().filter(|it| it.dot == dot);

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoit_ring::{HybridTime, NodeId, Placement};
 
+use super::room::NO_ROOM;
 use super::{Reader, Writer};
 use crate::engine::Pressure;
 use crate::layout::{HintKind, StoredKey, after_prefix, all_hints_prefix, hints_prefix};
@@ -99,6 +100,11 @@ impl Writer {
     ) -> Result<(), &'static str> {
         if self.engine.pressure() == Pressure::Halt {
             return Err(self.halt_reason());
+        }
+        // Removals free space, and the caller cannot send them apart from its additions.
+        let mut removed = removed.into_iter().peekable();
+        if removed.peek().is_none() && !self.has_room() {
+            return Err(NO_ROOM);
         }
         for hint in added {
             self.put_value(hint.at(), Placement::NONE, Some(Bytes::from_static(FORMAT)));

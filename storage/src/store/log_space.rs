@@ -16,6 +16,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
+use super::writer::Batch;
 use super::{CommitError, StoreOptions, Writer, lock};
 use crate::engine::Sequence;
 use crate::log::SHORT_SEGMENT_BYTES;
@@ -41,6 +42,14 @@ impl Writer {
         if self.is_flush_urgent() {
             self.rotate();
         }
+    }
+
+    /// Whether a batch may take the space that the log leaves free for a flush. Without room, a batch has only what deletions need
+    /// (see `room`), and they may be the only way to a flush. They leave a short segment's space for the purge that follows.
+    pub(super) fn may_use_reserve(&self, batch: &Batch) -> bool {
+        let bytes: u64 = batch.entries.iter().map(|entry| entry.record.len() as u64).sum();
+        let fits = |free: u64| free >= bytes + 2 * SHORT_SEGMENT_BYTES;
+        !self.has_room() && (bytes == 0 || self.disk.free_bytes().is_some_and(fits))
     }
 
     /// Prepares for the time when the disk has space again. Returns the error for the batch that found none.

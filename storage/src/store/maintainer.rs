@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use super::flushed::Flushed;
 use super::{Shared, lock};
 use crate::disk::Disk;
-use crate::engine::{Engine, EngineError};
+use crate::engine::{Engine, EngineError, Room};
 use crate::log::{free_retired, free_spares};
 
 /// Maintains the tables, from threads of the caller.
@@ -31,8 +31,16 @@ impl Maintainer {
     /// A message for the operator. Nothing was lost; call again later.
     pub fn flush(&self) -> Result<(), String> {
         let mut keeper = lock(&self.shared.flushing);
-        if self.has_work() {
+        let has_work = self.has_work();
+        if has_work {
             self.flush_and_note_failure()?;
+        }
+        // A new spare segment would take space of the reserve.
+        if self.engine.room() != Room::Ample {
+            free_retired(&*self.disk);
+            return Ok(());
+        }
+        if has_work {
             // The log also works with a spare segment that is only reserved.
             let _ = keeper.fill_reserved();
         }
@@ -98,8 +106,11 @@ impl Maintainer {
         *lock(&self.shared.damage) = None;
     }
 
-    /// Frees the space that the log keeps for its next spare segment, in case the disk is full.
+    /// Frees the space that the log keeps for later segments, in case the disk is full.
     fn make_room(&self) {
-        free_retired(&*self.disk);
+        match self.engine.room() {
+            Room::Ample => free_retired(&*self.disk),
+            Room::Scarce | Room::Exhausted => free_spares(&*self.disk),
+        };
     }
 }

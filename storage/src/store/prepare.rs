@@ -89,7 +89,7 @@ impl Writer {
         let Ok(held) = self.held(&mutation.key, mutation.placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
-        match self.new_state(&mutation, &held) {
+        match self.admitted_state(&mutation, &held) {
             Ok(new_state) => self.stage(&mutation, &held, new_state),
             Err(outcome) => outcome,
         }
@@ -120,7 +120,7 @@ impl Writer {
             | Change::DropValue(_) => return None,
         }
         let held = self.held_by_head(&mutation.key, mutation.placement, |head| head.is_whole)?;
-        match self.new_state(mutation, &held) {
+        match self.admitted_state(mutation, &held) {
             // A pair that stays would have to be written again, with a value that is not in memory. So the head is
             // enough only if the new set replaces every pair that the key holds.
             Ok(new_state)
@@ -137,6 +137,17 @@ impl Writer {
             // Other refusals may depend on sizes, and a head has no values: decide with the whole set.
             Ok(_) | Err(_) => None,
         }
+    }
+
+    /// As [`Writer::new_state`], but also rejects a state for which the disk has no room.
+    fn admitted_state(
+        &mut self,
+        mutation: &Mutation,
+        held: &Held,
+    ) -> Result<NewState, MutationOutcome> {
+        let new_state = self.new_state(mutation, held)?;
+        self.check_room(&mutation.key, &held.set, &new_state.set)?;
+        Ok(new_state)
     }
 
     /// Computes the key's state after a mutation, or the reason why the mutation is rejected.

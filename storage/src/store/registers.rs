@@ -181,6 +181,10 @@ impl Writer {
         if set.overlooks(&held.set) {
             return Err(MutationOutcome::Blocked(key.clone()));
         }
+        // A head lacks the values by which a state may turn out to bring nothing new.
+        self.check_room(key, &held.set, &set).or_else(|_| {
+            self.check_room(key, &self.held(key, placement).map_err(unreadable)?.set, &set)
+        })?;
         let new_values = self.new_values(key, &held, &set, &[ballot], values, false)?;
         self.extend_lease_beyond(ballot.time)?;
         // An acceptance is synced whatever the durability. So a power failure takes no state of a `register` table.

@@ -336,6 +336,10 @@ impl Writer {
             appended = self.log.append(records());
             self.is_log_full = matches!(appended, Err(LogError::Full(_)));
         }
+        if self.is_log_full && self.may_use_reserve(batch) {
+            appended = self.log.append_all_urgently(records());
+            self.is_log_full = matches!(appended, Err(LogError::Full(_)));
+        }
         appended
     }
 

@@ -17,7 +17,8 @@ use bytes::Bytes;
 use quoit_ring::TableId;
 
 use crate::engine::{
-    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Scope, Sequence, Visit,
+    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Room, Scope, Sequence,
+    Visit,
 };
 use crate::layout::table_of;
 
@@ -67,6 +68,8 @@ struct State {
     sealed: VecDeque<Sealed>,
     flush_failures_left: u32,
     flushes_singly: bool,
+    room: Room,
+    bookkeeping: Option<TableId>,
 }
 
 impl State {
@@ -177,6 +180,13 @@ impl TwinTables {
     /// Makes the next `count` flushes fail with [`EngineError::Io`]. Nothing is lost.
     pub fn fail_flushes(&self, count: u32) {
         lock(&self.state).flush_failures_left = count;
+    }
+
+    /// Sets [`Engine::room`], and the table of [`Engine::is_bookkeeping`].
+    pub fn set_room(&self, room: Room, bookkeeping: Option<TableId>) {
+        let mut state = lock(&self.state);
+        state.room = room;
+        state.bookkeeping = bookkeeping;
     }
 
     /// Gives each flush space for one memtable only. A flush of several memtables then writes the oldest, and fails
@@ -402,6 +412,14 @@ impl Engine for TwinEngine {
             SEALED_SLOW.. => Pressure::Slow,
             _ => Pressure::None,
         }
+    }
+
+    fn room(&self) -> Room {
+        lock(&self.state).room
+    }
+
+    fn is_bookkeeping(&self, table: TableId) -> bool {
+        lock(&self.state).bookkeeping == Some(table)
     }
 
     fn size(&self) -> EngineSize {

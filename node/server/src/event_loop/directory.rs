@@ -26,6 +26,10 @@ impl EventLoop {
 
     /// Tells the core about the free space. `table_bytes` is the size of this shard's table files.
     pub(super) fn observe_space(&mut self, table_bytes: u64, now: Now) {
+        let freezer = self.storage.freezer();
+        if let Some(record) = self.core.record() {
+            freezer.tables().set_bookkeeping(disk_space::bookkeeping_tables(&record.tables));
+        }
         let table_bytes = self.directories.note_table_bytes(self.shard, table_bytes);
         let directory = self.directories.of(self.shard);
         // The first shard in a directory speaks for the others.
@@ -45,7 +49,10 @@ impl EventLoop {
         let snapshot_bytes =
             || if is_only { self.snapshots.freeable_bytes(&directory.path) } else { 0 };
         let (hours, has_pending) = (self.forecast.full_in_hours(), self.backups.has_pending());
-        let problem = disk_space::problem(space, table_bytes, hours, has_pending, snapshot_bytes);
+        let invaded = freezer.tables().last_balance().filter(|it| it.free_bytes < it.reserve_bytes);
+        let reserve = invaded.map(|balance| balance.reserve_bytes);
+        let problem =
+            disk_space::problem(space, table_bytes, reserve, hours, has_pending, snapshot_bytes);
         let named =
             |text| if is_only { text } else { format!("{}: {text}", directory.path.display()) };
         self.core.set_disk_space(Some(space), problem.map(named));

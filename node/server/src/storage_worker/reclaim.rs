@@ -1,29 +1,34 @@
 //! Decides when the space of removed data is reclaimed: after a move, deletions, expiry, or the drop of a table in shared files.
 //!
 //! Ordinary compactions follow writes, so they may never come. A reclaim rewrites all files of one family. So it waits until a
-//! good part of them is garbage, and takes a small part of the time at most.
+//! good part of them is garbage, and takes a small part of the time at most. While the disk is full, much less garbage is enough.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use quoit_ring::TableId;
+use quoit_storage::engine::{Engine, Room};
 use quoit_storage::file_list::FamilyId;
 use quoit_storage::store::Reader;
 use quoit_storage_files::tables::{FileContents, Reclaim};
 
-use super::freezer::Freezer;
-use crate::disk_space;
+use super::freezer::{FreezeError, Freezer};
 use crate::log_target;
 
 /// How often the size of the data is looked at. It must have stopped falling for this long.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after a start until the replayed memory is flushed. Removals in it are counted only then.
 const FLUSH_AFTER: Duration = Duration::from_secs(60);
-/// Pause after the disk had no room for a reclaim.
-const NO_ROOM_PAUSE: Duration = Duration::from_secs(60);
+/// Minimum pause of a family after its reclaim has failed, unless more of its data is removed.
+const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 /// A reclaim is due if the garbage is at least the data divided by this.
 const GARBAGE_SHARE: u64 = 10;
+/// On a full disk, a reclaim is due if the garbage is at least the size of the table files divided by this.
+const FULL_GARBAGE_SHARE: u64 = 100;
+/// Size of garbage that is reclaimed however much data stays, if the table files are smaller. Blob files are not rewritten.
+const GARBAGE_BYTES_MUCH: u64 = 256 << 20;
+/// Approximate size of an entry in a file, without what counts as data.
+const ENTRY_BYTES: u64 = 64;
 /// Size of the files below which a reclaim is not worth its work, in bytes.
 const FILE_BYTES_MIN: u64 = 1 << 20;
 /// The pause of a family after its reclaim, as a multiple of the duration of its jobs.
@@ -32,17 +37,37 @@ const PAUSE_FACTOR: u32 = 10;
 /// The trigger of reclaims. It runs between the compactions of one thread.
 pub(super) struct ReclaimTrigger {
     reader: Reader,
-    /// The directory of the tables, whose file system needs room for the new files.
-    directory: PathBuf,
     look_at: Instant,
     /// When the memory is flushed for the first time; `None` afterwards.
     flush_at: Option<Instant>,
+    /// See [`Look::is_after_start`]. Ends with the first look after that flush which finds nothing to do.
+    is_after_start: bool,
     /// The sizes of each table, and its family at the last look.
     tables: BTreeMap<TableId, (Sizes, FamilyId)>,
-    /// The families that were reclaimed lately, and the ends of their pauses.
-    rests: BTreeMap<FamilyId, Instant>,
+    /// The last reclaim of each family that has had one since the start.
+    last: BTreeMap<FamilyId, LastReclaim>,
     /// While a reclaim runs: its family, the duration of all earlier ones, and the size of the files at its beginning.
     running: Option<(FamilyId, Duration, u64)>,
+}
+
+/// What is remembered of the last reclaim of a family.
+#[derive(Debug, Clone, Copy)]
+struct LastReclaim {
+    /// The end of the family's pause.
+    rests_until: Instant,
+    /// When the reclaim is repeated; `None` if it has succeeded.
+    retry_at: Option<Instant>,
+    /// The size of the files afterwards, less that of the data. Overhead and compression explain this difference.
+    excess_bytes: i64,
+}
+
+/// What a look knows of the whole store.
+#[derive(Debug, Clone, Copy)]
+struct Look {
+    now: Instant,
+    is_disk_full: bool,
+    /// Whether data may have been removed before the start, which no peak shows.
+    is_after_start: bool,
 }
 
 /// The size of the keys and values that some tables hold, in bytes.
@@ -65,19 +90,8 @@ impl Sizes {
         before.saturating_sub(self.last) > self.peak / 1_000
     }
 
-    /// Estimates the free space that a reclaim needs: the part of the files that stays, and a tenth more for writes.
-    fn needed_bytes(self, files: FileContents) -> u64 {
-        let part = |kept: u64, all: u64| {
-            let bytes = u128::from(files.bytes) * u128::from(kept) / u128::from(all.max(1));
-            u64::try_from(bytes).unwrap_or(u64::MAX)
-        };
-        // A removal takes an older entry with it, and hardly any space itself.
-        let values = files.entries.saturating_sub(files.removals);
-        let kept = match self.peak > self.last {
-            true => part(self.last, self.peak),
-            false => part(values.saturating_sub(files.removals), values),
-        };
-        (kept + kept / 10).min(files.reclaim_bytes_max)
+    fn excess_bytes(self, files: FileContents) -> i64 {
+        files.bytes.cast_signed() - self.last.cast_signed()
     }
 
     /// Whether a reclaim is due. The sizes show a few large values that were removed. The files show removals and masks from
@@ -86,22 +100,45 @@ impl Sizes {
         let is_much = |part: u64, whole: u64| part > 0 && part >= whole / GARBAGE_SHARE;
         files.bytes >= FILE_BYTES_MIN
             && (is_much(self.peak - self.last, self.peak)
+                || self.peak - self.last >= files.table_bytes.max(GARBAGE_BYTES_MUCH)
                 || is_much(files.removals, files.entries)
                 || is_much(files.masked_bytes, files.bytes))
     }
 }
 
+impl Look {
+    /// Whether the reclaim of a family should begin.
+    fn is_due(self, sizes: Sizes, files: FileContents, last: Option<&LastReclaim>) -> bool {
+        let Some(last) = last else {
+            // What the files have beyond the data is garbage, also if it was removed before the start.
+            let stored = files.bytes.saturating_sub(files.entries * ENTRY_BYTES);
+            let peak = if self.is_after_start { sizes.peak.max(stored) } else { sizes.peak };
+            return self.is_disk_full || Sizes { peak, ..sizes }.is_due(files);
+        };
+        let enough = files.table_bytes / FULL_GARBAGE_SHARE;
+        let has_shrunk = self.is_disk_full && sizes.peak - sizes.last > enough;
+        // Replaced values leave the size of the data as it is.
+        let replaced = sizes.excess_bytes(files) - last.excess_bytes;
+        let has_replaced = self.is_disk_full && replaced > enough.max(FILE_BYTES_MIN).cast_signed();
+        let is_wanted = match last.retry_at {
+            Some(at) => at <= self.now,
+            None => has_replaced || sizes.is_due(files),
+        };
+        has_shrunk || (is_wanted && last.rests_until <= self.now)
+    }
+}
+
 impl ReclaimTrigger {
-    pub(super) fn new(reader: Reader, directory: PathBuf) -> Self {
+    pub(super) fn new(reader: Reader) -> Self {
         let now = Instant::now();
         let flush_at = Some(now + FLUSH_AFTER);
         Self {
             reader,
-            directory,
             look_at: now,
             flush_at,
             tables: BTreeMap::new(),
-            rests: BTreeMap::new(),
+            last: BTreeMap::new(),
+            is_after_start: true,
             running: None,
         }
     }
@@ -126,21 +163,29 @@ impl ReclaimTrigger {
         let families = freezer.tables().file_contents();
         let is_large = families.values().any(|files| files.bytes >= FILE_BYTES_MIN);
         if self.flush_at.take_if(|at| *at <= began).is_some() && is_large {
-            freezer.flush_memory().map_err(|error| error.to_string())?;
+            return flush(freezer);
         }
         let bytes = figures.tables.iter().map(|(table, held)| (*table, held.bytes)).collect();
-        self.rests.retain(|_, until| began < *until);
-        let due = due_families(&mut self.tables, &bytes, &families);
-        let due = due.into_iter().filter(|(id, _)| !self.rests.contains_key(id));
-        let due = due.max_by_key(|(id, _)| families[id].bytes);
-        // A reclaim would only meet the damage again.
-        let Some((id, sizes)) = due.filter(|_| figures.damage.is_none()) else { return Ok(()) };
-        let needed = sizes.needed_bytes(families[&id]);
-        if disk_space::measure(&self.directory).is_some_and(|space| space.free_bytes < needed) {
-            self.look_at = began + NO_ROOM_PAUSE;
-            return Err(format!("that needs {} of free space", quoit_ring::bytes_text(needed)));
-        }
-        freezer.flush_memory().map_err(|error| error.to_string())?;
+        let has_deletions = figures.tables.iter().any(|(_, held)| held.tombstones > 0)
+            || families.values().any(|files| files.removals > 0);
+        let look = Look {
+            now: began,
+            is_disk_full: freezer.tables().room() != Room::Ample || freezer.tables().is_starved(),
+            is_after_start: self.is_after_start && has_deletions,
+        };
+        self.last.retain(|id, _| families.contains_key(id));
+        let steady = steady_families(&mut self.tables, &bytes, &families);
+        let are_all_steady = steady.len() == families.len();
+        let due = steady
+            .into_iter()
+            .filter(|(id, sizes)| look.is_due(*sizes, families[id], self.last.get(id)));
+        let Some((id, _)) =
+            due.max_by_key(|(id, sizes)| (sizes.peak - sizes.last, families[id].bytes))
+        else {
+            self.is_after_start &= self.flush_at.is_some() || !are_all_steady;
+            return Ok(());
+        };
+        flush(freezer)?;
         freezer.tables().begin_reclaim(id);
         self.running = Some((id, freezer.tables().work().reclaim_time, families[&id].bytes));
         Ok(())
@@ -154,14 +199,22 @@ impl ReclaimTrigger {
             return Ok(());
         };
         let took = freezer.tables().work().reclaim_time - earlier;
-        if state == Some(Reclaim::GivenUp) {
-            self.look_at = now + LOOK_INTERVAL.max(took * PAUSE_FACTOR);
-            return Err("a flush or a compaction has failed".to_owned());
+        let mut all = Sizes::default();
+        for (sizes, _) in self.tables.values_mut().filter(|(_, family)| *family == id) {
+            sizes.peak = sizes.last;
+            all = all.plus(*sizes);
         }
-        let of_family = self.tables.values_mut().filter(|(_, family)| *family == id);
-        of_family.for_each(|(sizes, _)| sizes.peak = sizes.last);
-        self.rests.insert(id, now + LOOK_INTERVAL.max(took * PAUSE_FACTOR));
-        let after = freezer.tables().file_contents().get(&id).map_or(0, |files| files.bytes);
+        let files = freezer.tables().file_contents().remove(&id).unwrap_or_default();
+        let retry_at = (state == Some(Reclaim::GivenUp)).then(|| now + FAILURE_PAUSE);
+        let rests_until = now + LOOK_INTERVAL.max(took * PAUSE_FACTOR);
+        self.last.insert(
+            id,
+            LastReclaim { rests_until, retry_at, excess_bytes: all.excess_bytes(files) },
+        );
+        if retry_at.is_some() {
+            return Err("a compaction has failed".to_owned());
+        }
+        let after = files.bytes;
         tracing::info!(
             target: log_target::STORAGE_WORKER_RECLAIM,
             before, after, "reclaimed the space of removed data"
@@ -170,8 +223,20 @@ impl ReclaimTrigger {
     }
 }
 
-/// Notes the present size of each table in `tables`. Returns the families whose reclaim is due, with their sizes.
-fn due_families(
+/// Writes the removals in memory to the files. Lack of space is no error, because a purge finds them in the closed memtables.
+fn flush(freezer: &Freezer) -> Result<(), String> {
+    // Each attempt keeps a checkpoint in memory until a flush succeeds.
+    if freezer.tables().is_starved() && freezer.tables().memory_bytes() == 0 {
+        return Ok(());
+    }
+    match freezer.flush_memory() {
+        Err(FreezeError::Flush(_)) if freezer.tables().is_starved() => Ok(()),
+        flushed => flushed.map_err(|error| error.to_string()),
+    }
+}
+
+/// Notes the present size of each table in `tables`. Returns the families whose sizes are not falling, with these sizes.
+fn steady_families(
     tables: &mut BTreeMap<TableId, (Sizes, FamilyId)>,
     bytes: &BTreeMap<TableId, u64>,
     families: &BTreeMap<FamilyId, FileContents>,
@@ -189,11 +254,11 @@ fn due_families(
         *sum = (sum.0.plus(*sizes), sum.1 + before);
         sizes.peak > 0
     });
-    let due = families.iter().filter_map(|(id, files)| {
+    let steady = families.keys().filter_map(|id| {
         let (sizes, before) = sums.get(id).copied().unwrap_or_default();
-        (!sizes.is_falling(before) && sizes.is_due(*files)).then_some((*id, sizes))
+        (!sizes.is_falling(before)).then_some((*id, sizes))
     });
-    due.collect()
+    steady.collect()
 }
 
 #[cfg(test)]
@@ -207,7 +272,7 @@ mod tests {
             masked_bytes: 0,
             entries: 1_000,
             removals: 99,
-            reclaim_bytes_max: 1 << 20,
+            table_bytes: 1 << 30,
         };
         let sizes = |last| Sizes { last, peak: 1_000_000 };
         assert!(!sizes(901_000).is_due(files));
@@ -218,8 +283,43 @@ mod tests {
         assert!(sizes.is_due(files));
         let small = FileContents { bytes: 1_000, ..files };
         assert!(!sizes.is_due(small));
-        assert_eq!([small, files].map(|it| sizes.needed_bytes(it)), [990, 1 << 20]);
-        assert_eq!(Sizes::default().needed_bytes(FileContents { removals: 200, ..small }), 825);
+    }
+
+    fn large_values() -> FileContents {
+        FileContents {
+            bytes: 151 << 20,
+            table_bytes: 1 << 20,
+            entries: 8_300,
+            ..FileContents::default()
+        }
+    }
+
+    #[test]
+    fn after_a_start_the_files_are_compared_with_the_data() {
+        let look = Look { now: Instant::now(), is_disk_full: false, is_after_start: true };
+        let is_due =
+            |look: Look, last| look.is_due(Sizes { last, peak: last }, large_values(), None);
+        assert!(is_due(look, 1 << 20) && !is_due(look, 150 << 20));
+        assert!(!is_due(Look { is_after_start: false, ..look }, 1 << 20));
+    }
+
+    #[test]
+    fn on_a_full_disk_little_garbage_is_reclaimed_but_no_reclaim_is_repeated_in_vain() {
+        let now = Instant::now();
+        let full = Look { now, is_disk_full: true, is_after_start: false };
+        let same = Sizes { last: 150 << 20, peak: 150 << 20 };
+        let less = Sizes { last: 149 << 20, ..same };
+        let files = large_values();
+        let last = LastReclaim { rests_until: now, retry_at: None, excess_bytes: 1 << 20 };
+        assert!(full.is_due(same, files, None) && !full.is_due(same, files, Some(&last)));
+        assert!(full.is_due(less, files, Some(&last)));
+        assert!(!Look { is_disk_full: false, ..full }.is_due(less, files, Some(&last)));
+        assert!(full.is_due(same, FileContents { bytes: 155 << 20, ..files }, Some(&last)));
+        let failed = LastReclaim { retry_at: Some(now + FAILURE_PAUSE), ..last };
+        assert!(
+            !full.is_due(same, files, Some(&failed)) && full.is_due(less, files, Some(&failed))
+        );
+        assert!(Look { now: now + FAILURE_PAUSE, ..full }.is_due(same, files, Some(&failed)));
     }
 
     #[test]
@@ -231,8 +331,12 @@ mod tests {
         let mut tables = (1..=4).map(|id| (TableId(id), full)).collect();
         let mut look = |present: &[(u32, u64)], families: &_| -> Vec<FamilyId> {
             let bytes = present.iter().map(|(id, bytes)| (TableId(*id), *bytes)).collect();
-            assert!(due_families(&mut tables, &bytes, families).len() <= 1);
-            due_families(&mut tables, &bytes, families).into_iter().map(|(id, _)| id).collect()
+            let mut due = || -> Vec<FamilyId> {
+                let steady = steady_families(&mut tables, &bytes, families).into_iter();
+                steady.filter(|(_, sizes)| sizes.is_due(files)).map(|(id, _)| id).collect()
+            };
+            assert!(due().len() <= 1);
+            due()
         };
         assert_eq!(look(&[(1, 1_000), (2, 1_000), (3, 1_000), (4, 1_000)], &families), []);
         families.remove(&own(1));

@@ -1,10 +1,9 @@
 //! Running compactions. [`quoit_storage::compaction`] chooses them.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use lsm_tree::{CompressionType, Table};
@@ -21,22 +20,21 @@ use super::files::Files;
 use super::masks::Watch;
 use super::merge::{Inputs, read_through};
 use super::output::{Output, Written};
+use super::purge::{Overwrites, Purge};
+use super::space::lacks_space;
 use super::{Compression, Tables, excision};
-use crate::disk::free_bytes;
 
-/// The disk counts as nearly full if it has room for fewer jobs than this.
-pub(super) const ROOMY_JOBS: u64 = 4;
 /// Compactions compress once the files have the size of this many memtables. A smaller store is rewritten often, and gains little.
 const COMPRESSED_MEMTABLES: u64 = 16;
 /// Pause of the separation of tables after a failure. Nothing waits for it, and each attempt may read a GiB.
 const SEPARATION_PAUSE: Duration = Duration::from_secs(60);
+/// Pause of ordinary compactions after one has found no room, unless more space becomes free.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(30);
 
 /// The compactions of all threads.
 #[derive(Default)]
 pub(super) struct Compactions {
     state: Mutex<State>,
-    /// Shared by running jobs. A flush that has failed takes it alone: on a full disk, a job would use the space that it needs.
-    pub(super) disk: RwLock<()>,
     is_stopped: AtomicBool,
     /// Number of jobs that were completed.
     pub(super) completed: AtomicU64,
@@ -51,6 +49,10 @@ struct State {
     /// The last merge that has met damage.
     damaged: Option<Chosen>,
     reclaim: Reclaim,
+    /// Set if a purge takes the place of the running reclaim.
+    purge: Option<Purge>,
+    /// When a job last found no room, and the free space afterwards.
+    lacked_space: Option<(Instant, u64)>,
     /// When the last separation has failed.
     separation_failed: Option<Instant>,
     /// Whether the last merge that has begun is a separation or an evacuation.
@@ -66,6 +68,8 @@ struct Merge {
     inputs: Inputs,
     /// The blob files whose values the merge copies. Only the jobs of an evacuation have any.
     evacuated: BlobFiles,
+    /// Only the jobs of a purge have this.
+    purged: Option<Overwrites>,
     watch: Watch,
     compression: CompressionType,
     /// Size of the output after which a job ends.
@@ -80,16 +84,22 @@ pub enum Reclaim {
     Done,
     /// The runs of this family up to this age are being merged into its base.
     Running(FamilyId, u64),
-    /// A flush or a compaction has failed, so the reclaim was ended.
+    /// A job has failed, so the reclaim was ended.
     GivenUp,
 }
 
 impl Tables {
     /// Has the next compactions merge all present files of a family into its base, which leaves out removed and masked entries.
+    /// If the disk has no room for that, they purge the files.
     pub fn begin_reclaim(&self, id: FamilyId) {
-        let age = self.views.files().list.families().get(&id).map(|family| family.newest_age());
-        self.compactions.state().reclaim =
-            age.map_or(Reclaim::Done, |age| Reclaim::Running(id, age));
+        let list = &self.views.files().list;
+        let family = list.families().get(&id);
+        // The garbage of a table that is not separate yet is in the shared family, and a separation needs room.
+        let is_stuck =
+            family.is_some_and(|it| !it.is_separate()) && self.is_short_of_space(&self.balance());
+        let mut state = self.compactions.state();
+        state.reclaim = family.map_or(Reclaim::Done, |it| Reclaim::Running(id, it.newest_age()));
+        state.purge = (self.is_starved() || is_stuck).then(|| Purge::of(list, id));
     }
 
     /// How far the last [`Tables::begin_reclaim`] has come.
@@ -104,10 +114,14 @@ impl Tables {
 
     /// Runs the next job, if one is due beside those of other threads.
     pub(super) fn compact_once(&self) -> Result<(), EngineError> {
-        let _disk = self.compactions.disk.read().unwrap_or_else(PoisonError::into_inner);
         let Some(merge) = self.begin_merge() else { return Ok(()) };
+        let turn = self.is_short_of_space(&self.balance()).then(|| self.space.account.turn());
         let (began, is_reclaim) = (Instant::now(), merge.chosen.values().all(|job| job.is_reclaim));
+        let bytes = bytes_of(&merge.chosen).min(merge.bytes_max);
+        self.space.account.update(|needs| needs.running += bytes);
         let done = self.merge(&merge);
+        self.space.account.update(|needs| needs.running -= bytes);
+        drop(turn);
         if is_reclaim {
             let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
             self.compactions.reclaim_us.fetch_add(took_us, Ordering::Relaxed);
@@ -120,7 +134,7 @@ impl Tables {
             self.evacuations.give_up();
             return Err(failure.of_write());
         }
-        self.compactions.give_up_reclaim();
+        self.note_failure(&merge, &failure);
         if merge.is_separation() {
             self.compactions.state().separation_failed = Some(Instant::now());
         }
@@ -133,6 +147,18 @@ impl Tables {
         }
         self.compactions.state().damaged = Some(merge.chosen);
         Err(failure.of_read())
+    }
+
+    /// Decides how the reclaim goes on after a job has failed.
+    fn note_failure(&self, merge: &Merge, failure: &Failure) {
+        let mut state = self.compactions.state();
+        state.lacked_space = lacks_space(failure).then(|| (Instant::now(), self.free_bytes()));
+        let Reclaim::Running(id, _) = state.reclaim else { return };
+        if state.purge.is_none() && lacks_space(failure) {
+            state.purge = Some(Purge::of(&self.views.files().list, id));
+        } else if !state.purge.as_mut().is_some_and(Purge::postpone) {
+            state.reclaim = Reclaim::GivenUp;
+        }
     }
 
     /// Chooses a job, calls `between`, and then runs the job.
@@ -164,6 +190,8 @@ impl Tables {
             list,
             inputs,
             evacuated: evacuated.into_iter().map(|it| (it, files.blobs[&it].clone())).collect(),
+            // The memtables are taken after the files, so they are newer than all inputs.
+            purged: state.purge.is_some().then(|| self.overwrites(0)),
             watch,
             compression: self.compression_for(&files),
             bytes_max,
@@ -183,29 +211,37 @@ impl Tables {
         if self.compactions.is_stopped() || (is_idle && evacuated.is_empty()) {
             return None;
         }
-        let bytes_of = |chosen: &Chosen| chosen.values().map(|job| job.bytes).sum::<u64>();
-        let free = self.free_bytes().saturating_sub(state.running.iter().map(bytes_of).sum());
-        let job_bytes = self.options.limits().job_bytes;
-        let is_short_of_space = free < ROOMY_JOBS * job_bytes;
+        if let Some(purge) = &state.purge {
+            return Some((purge.job(&files.list, &state.running)?, u64::MAX, BTreeSet::new()));
+        }
+        let balance = self.balance();
+        let is_short_of_space = self.is_short_of_space(&balance);
         // The first job always tries, because its result may be much smaller than its input.
         if is_short_of_space && !state.running.is_empty() {
             return None;
         }
-        let job_bytes = job_bytes.min(free / 2).max(self.options.file_bytes);
+        // After a split, an input frees nothing until each shard has rewritten its part. So the shards divide the space.
+        let share_bytes =
+            (balance.surplus_bytes() / 2).max(self.options.file_bytes) / balance.shards;
+        let job_bytes = self.options.limits().job_bytes.min(share_bytes);
         let outlook = Outlook { job_bytes, running: &state.running, reclaim, is_short_of_space };
-        let has_room = |it: &Chosen| free / 2 >= bytes_of(it) + self.options.flush_bytes();
+        let has_room = |it: &Chosen| balance.surplus_bytes() / 2 >= bytes_of(it);
         let separation = may_separate.then(|| separation(&files.list, &outlook)).flatten();
         let separation = separation.filter(has_room).map(|it| (it, u64::MAX, BTreeSet::new()));
         let optional = separation.or_else(|| {
             let blobs = Some(evacuated).filter(|blobs| !blobs.is_empty())?;
             let chosen = evacuation(&files.list, &blobs, &state.running)?;
-            if free < bytes_of(&chosen) + self.options.flush_bytes() {
-                self.evacuations.give_up();
-                return None;
-            }
             Some((chosen, u64::MAX, blobs))
         });
+        let pauses = state.lacked_space.is_some_and(|(at, free_bytes)| {
+            at.elapsed() < NO_ROOM_PAUSE
+                && balance.free_bytes <= free_bytes.saturating_add(free_bytes / 8)
+                && is_short_of_space
+        });
         let other = || {
+            if pauses && reclaim.is_none() {
+                return None;
+            }
             Some((
                 choose_among(&files.list, &files.backlogs, &outlook)?,
                 job_bytes,
@@ -219,15 +255,11 @@ impl Tables {
         }
     }
 
-    pub(super) fn free_bytes(&self) -> u64 {
-        File::open(&self.paths.directory).ok().and_then(|it| free_bytes(&it)).unwrap_or(u64::MAX)
-    }
-
     /// Fails if the result of a job would keep the space that flushes need, or that the rest of its inputs needs.
     fn check_space(&self, merge: &Merge, written: &Written) -> io::Result<()> {
-        let (free, files) = (self.free_bytes(), self.views.files());
+        let (balance, files) = (self.balance(), self.views.files());
         // An evacuation has checked its room before.
-        if free >= ROOMY_JOBS * self.options.limits().job_bytes || merge.is_evacuation() {
+        if !self.is_short_of_space(&balance) || merge.is_evacuation() {
             return Ok(());
         }
         // The first family is the only one, or the shared one of a separation.
@@ -236,11 +268,11 @@ impl Tables {
             space_to_finish(files.list.families().get(id)?, merged, written.bytes())
         });
         // Whole inputs leave nothing behind. Their result may be a little larger than they were.
-        let needed = rest.filter(|rest| *rest > 0).map_or(0, |it| it + self.options.flush_bytes());
-        if free >= needed {
+        let needed = rest.unwrap_or(0);
+        if balance.job_room_bytes() >= needed {
             return Ok(());
         }
-        let needed_mib = (needed + written.bytes()).div_ceil(1 << 20);
+        let needed_mib = (needed + balance.needs.flush + written.bytes()).div_ceil(1 << 20);
         Err(io::Error::new(ErrorKind::StorageFull, format!("about {needed_mib} MiB must be free")))
     }
 
@@ -253,7 +285,8 @@ impl Tables {
     }
 
     fn merge(&self, merge: &Merge) -> Result<(), Failure> {
-        let Merge { chosen, list, inputs, evacuated, watch, compression, bytes_max } = merge;
+        let Merge { chosen, list, inputs, evacuated, purged, watch, compression, bytes_max } =
+            merge;
         let (&first, job) = chosen.first_key_value().expect("a merge has a job");
         self.end_doubt()?;
         // A separation takes everything that is older, and its first family is the shared one.
@@ -272,6 +305,9 @@ impl Tables {
                     !entry.as_ref().is_ok_and(|it| {
                         (drops_removals && it.key.is_tombstone())
                             || self.is_outdated_pointer(it, evacuated)
+                            || purged.as_ref().is_some_and(|overwrites| {
+                                overwrites.has(&it.key.user_key) || self.is_outdated(it)
+                            })
                     })
                 });
             let blobs = BlobWriter::new(self, evacuated);
@@ -282,6 +318,7 @@ impl Tables {
         self.check_space(merge, &written)?;
         let bytes = written.bytes();
         self.commit(written.files, Memtables::Stay, |list| {
+            purged.iter().for_each(|overwrites| overwrites.note_in(list));
             for (id, job) in chosen {
                 let family = list.family_mut(*id).expect("a family with a job is not removed");
                 let pieces = watch.unmasked(*id, written.pieces.remove(id).unwrap_or_default());
@@ -317,14 +354,6 @@ impl Compactions {
         self.state().running.iter().any(|chosen| chosen.contains_key(&id))
     }
 
-    /// Ends a reclaim after a failure. On a full disk, its attempts would take the space that flushes need.
-    pub(super) fn give_up_reclaim(&self) {
-        let mut state = self.state();
-        if let Reclaim::Running(..) = state.reclaim {
-            state.reclaim = Reclaim::GivenUp;
-        }
-    }
-
     fn is_stopped(&self) -> bool {
         self.is_stopped.load(Ordering::Relaxed)
     }
@@ -337,11 +366,23 @@ impl Compactions {
 impl State {
     /// Notes the end of the reclaim if it has no work left. Returns its state.
     fn follow_reclaim(&mut self, list: &FileList) -> Reclaim {
-        if let Reclaim::Running(id, age) = self.reclaim
-            && !list.families().get(&id).is_some_and(|family| has_reclaimable(family, age))
-        {
-            self.reclaim = Reclaim::Done;
+        if let Reclaim::Running(id, age) = self.reclaim {
+            let is_done = match &mut self.purge {
+                Some(purge) => purge.follow(list),
+                None => !list.families().get(&id).is_some_and(|it| has_reclaimable(it, age)),
+            };
+            if is_done {
+                self.reclaim = Reclaim::Done;
+            }
+        }
+        if !matches!(self.reclaim, Reclaim::Running(..)) {
+            self.purge = None;
         }
         self.reclaim
     }
+}
+
+/// The estimated size of the input of a merge.
+fn bytes_of(chosen: &Chosen) -> u64 {
+    chosen.values().map(|job| job.bytes).sum()
 }

@@ -10,11 +10,13 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use quoit_ring::TableId;
 use quoit_storage::compaction::{LAG_MAX, RUNS_HALT};
 use quoit_storage::engine::{
-    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Scope, Sequence, Visit,
+    Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Room, Scope, Sequence,
+    Visit,
 };
 
 use super::Tables;
 use super::blobs::is_pointer;
+use super::budget::lock;
 use super::failure::{Failure, caught};
 use super::files::Files;
 use super::pinned::Reach;
@@ -24,6 +26,10 @@ use super::view::into_bytes;
 const SEALED_SLOW: usize = 3;
 /// Number of closed memtables that wait for a flush at which the writer must stop.
 const SEALED_HALT: usize = 4;
+/// Takes the place of [`SEALED_HALT`] while the disk is full. Each attempt to reclaim space closes a small memtable.
+const FULL_SEALED_HALT: usize = 64;
+/// While the disk is full, the writer must also stop if the closed memtables have the size of this many full ones.
+const FULL_MEMTABLES_HALT: u64 = 6;
 /// Maximum number of indexes that are pinned after a flush. Its own files are the newest, so they come first.
 const PINNED_BY_FLUSH_MAX: usize = 4;
 /// Maximum number of indexes that are pinned after a compaction. After a start, the others follow in later rounds.
@@ -150,12 +156,25 @@ impl Engine for Tables {
     fn pressure(&self) -> Pressure {
         let (closed, runs) = (self.closed_count.load(Ordering::Relaxed), self.views.runs());
         if closed >= SEALED_HALT || runs >= RUNS_HALT {
-            Pressure::Halt
+            // On a full disk only deletions are written, and without them flushes and compactions would never catch up.
+            let takes_deletions = self.present_room() != Room::Ample
+                && closed < FULL_SEALED_HALT
+                && self.closed_bytes() < FULL_MEMTABLES_HALT * self.options.memtable_bytes
+                && runs < 2 * RUNS_HALT;
+            if takes_deletions { Pressure::Slow } else { Pressure::Halt }
         } else if closed >= SEALED_SLOW || self.views.lag() > 0 {
             Pressure::Slow
         } else {
             Pressure::None
         }
+    }
+
+    fn room(&self) -> Room {
+        self.present_room()
+    }
+
+    fn is_bookkeeping(&self, table: TableId) -> bool {
+        lock(&self.space.bookkeeping).contains(&table)
     }
 
     fn size(&self) -> EngineSize {

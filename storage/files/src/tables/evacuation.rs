@@ -5,19 +5,22 @@
 //! because its checksum spoils every snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use lsm_tree::InternalValue;
 use lsm_tree::table::filter::standard_bloom::Builder;
-use quoit_storage::compaction::{EvacuationOutlook, blobs_to_evacuate};
+use quoit_storage::compaction::{EvacuationOutlook, blobs_to_evacuate, blobs_to_join, due_blobs};
+use quoit_storage::engine::Room;
 use quoit_storage::file_list::Pointer;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Tables;
 use super::blobs::{BlobFile, BlobFiles, pointer_of};
-use super::compaction::ROOMY_JOBS;
+use super::budget::LinkedBlob;
 use super::files::Files;
 use super::guard::says_damage;
 use super::pinned::Reach;
@@ -45,7 +48,7 @@ struct State {
     damaged: BTreeSet<u64>,
     /// The blob files that the disk could not read, and when.
     unreadable: BTreeMap<u64, Instant>,
-    /// The generation of the list at the last choice, and its time.
+    /// The number of changes of the list and of the linked blob files at the last choice, and its time.
     looked: Option<(u64, Instant)>,
     failed: Option<Instant>,
     /// When the pause before the next verification began.
@@ -151,36 +154,63 @@ impl Tables {
 
     /// The numbers of the blob files that are being evacuated. If there are none, begins the next evacuation that is due.
     pub(super) fn continue_evacuation(&self, files: &Files) -> BTreeSet<u64> {
-        let (mut state, generation) = (self.evacuations.state(), files.list.generation);
+        let mut state = self.evacuations.state();
+        let generation = files.list.generation + self.space.account.linked_changes();
         state.chosen.retain(|number| files.blobs.contains_key(number));
         let rests = state.failed.is_some_and(|at| at.elapsed() < FAILURE_PAUSE)
             || state
                 .looked
                 .is_some_and(|(of, at)| of == generation && at.elapsed() < LOOK_INTERVAL);
-        if state.chosen.is_empty() && !files.blobs.is_empty() && !rests {
+        if state.chosen.is_empty() && !rests {
             state.looked = Some((generation, Instant::now()));
             state.unreadable.retain(|_, at| at.elapsed() < UNREADABLE_PAUSE);
-            let (free, job_bytes) = (self.free_bytes(), self.options.limits().job_bytes);
-            let ample = (files.size.disk_bytes / SCARCE_DIVISOR).max(ROOMY_JOBS * job_bytes);
-            let outlook = EvacuationOutlook {
-                job_bytes,
-                room_bytes: free.saturating_sub(self.options.flush_bytes()) / 2,
-                is_space_scarce: free < ample,
-                damaged: &state.damaged,
-                postponed: &state.unreadable.keys().copied().collect(),
-            };
-            state.chosen = blobs_to_evacuate(&files.list, &outlook);
+            state.chosen = self.choose_blobs(files, &state);
         }
         state.chosen.clone()
+    }
+
+    fn choose_blobs(&self, files: &Files, state: &State) -> BTreeSet<u64> {
+        let balance = self.balance();
+        let unreadable = state.unreadable.keys().copied().collect();
+        // The shards divide the surplus. Without one, the reserve has room for one blob file.
+        let share_bytes = balance.surplus_bytes() / 2 / balance.shards;
+        let largest = files.list.blobs().values().map(|blob| blob.bytes).max().unwrap_or(0);
+        let outlook = EvacuationOutlook {
+            job_bytes: self.options.limits().job_bytes,
+            room_bytes: share_bytes.max(largest.min(balance.job_room_bytes() / 4 * 3)),
+            is_space_scarce: self.is_short_of_space(&balance)
+                || balance.free_bytes < balance.needs.stored / SCARCE_DIVISOR,
+            is_disk_full: balance.room() != Room::Ample,
+            damaged: &state.damaged,
+            postponed: &unreadable,
+        };
+        let due = outlook.is_space_scarce.then(|| due_blobs(&files.list, &outlook));
+        let linked = due.into_iter().flatten().filter_map(|(number, live_bytes)| {
+            let found = fs::metadata(self.paths.table(number)).ok().filter(|it| it.nlink() > 1)?;
+            Some(LinkedBlob { number, inode: found.ino(), links: found.nlink(), live_bytes })
+        });
+        let waiting = self.space.account.waiting_blobs(linked.collect(), outlook.room_bytes);
+        let postponed = &(&waiting - &state.damaged) | &unreadable;
+        let outlook = EvacuationOutlook { postponed: &postponed, ..outlook };
+        let chosen = blobs_to_evacuate(&files.list, &outlook);
+        // A join frees nothing, and the old files stay as long as a snapshot has them.
+        if chosen.is_empty() && !outlook.is_space_scarce {
+            return blobs_to_join(&files.list, &outlook, self.options.file_bytes);
+        }
+        chosen
     }
 
     /// Whether an entry points into one of these blob files, and a newer run has replaced or removed it. Memtables do not count,
     /// because the files must hold a prefix of the log.
     pub(super) fn is_outdated_pointer(&self, entry: &InternalValue, blobs: &BlobFiles) -> bool {
-        pointer_of(entry).is_some_and(|pointer| blobs.contains_key(&pointer.number)) && {
-            let key = (&*entry.key.user_key, Builder::get_hash(&entry.key.user_key));
-            let newest = self.views.files().find(key, &self.blocks, Reach::Disk);
-            matches!(newest, Ok(Some(newest)) if newest.key.seqno > entry.key.seqno)
-        }
+        pointer_of(entry).is_some_and(|pointer| blobs.contains_key(&pointer.number))
+            && self.is_outdated(entry)
+    }
+
+    /// Whether a newer run has replaced or removed an entry.
+    pub(super) fn is_outdated(&self, entry: &InternalValue) -> bool {
+        let key = (&*entry.key.user_key, Builder::get_hash(&entry.key.user_key));
+        let newest = self.views.files().find(key, &self.blocks, Reach::Disk);
+        matches!(newest, Ok(Some(newest)) if newest.key.seqno > entry.key.seqno)
     }
 }

@@ -20,8 +20,8 @@ pub struct FileContents {
     pub entries: u64,
     /// Number of removals outside the base, which a reclaim drops.
     pub removals: u64,
-    /// The most by which the files grow during a reclaim. It replaces the base job by job, and the other runs at the end.
-    pub reclaim_bytes_max: u64,
+    /// Size of the table files alone, which a reclaim rewrites.
+    pub table_bytes: u64,
 }
 
 /// The work of flushes and compactions since the tables were opened.
@@ -45,12 +45,8 @@ impl Tables {
         let files = self.views.files();
         let tables = files.tables();
         let contents_of = |family: &Family| {
-            let mut contents = FileContents {
-                reclaim_bytes_max: self.options.limits().job_bytes,
-                ..Default::default()
-            };
+            let mut contents = FileContents::default();
             let (mut counted, mut masked_bytes) = (BTreeSet::new(), 0.0);
-            let mut table_bytes = 0;
             for run in family.runs() {
                 for Piece { file, range } in &run.pieces {
                     if run.age == BASE {
@@ -60,20 +56,15 @@ impl Tables {
                     if counted.insert(file.number) {
                         let metadata = &tables[&file.number].metadata;
                         contents.bytes += file.weight();
-                        table_bytes += file.bytes;
+                        contents.table_bytes += file.bytes;
                         contents.entries += metadata.item_count;
                         if run.age == BASE {
                             masked_bytes += file.weight() as f64;
                         } else {
                             contents.removals += metadata.tombstone_count;
-                            contents.reclaim_bytes_max += file.bytes;
                         }
                     }
                 }
-            }
-            if table_bytes < contents.bytes {
-                // A reclaim copies only pointers, so it can free blob files on a nearly full disk.
-                contents.reclaim_bytes_max = contents.reclaim_bytes_max.min(table_bytes);
             }
             FileContents { masked_bytes: masked_bytes as u64, ..contents }
         };

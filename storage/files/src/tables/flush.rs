@@ -1,11 +1,12 @@
 //! Flushing closed memtables to files, one at a time and the oldest first.
 //!
 //! If the disk was full for a while, several memtables wait, and together they need more space than one. Once the
-//! oldest is flushed, the log can drop its records, which frees space for the next.
+//! oldest is flushed, the log can drop its records, which frees space for the next. A flush that has found no
+//! room leaves out what later memtables replace (see `purge`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{CompressionType, InternalValue, SeqNo, ValueType};
@@ -23,6 +24,7 @@ use super::masks::Watch;
 use super::memtable::{Entry, Merged};
 use super::output::Output;
 use super::row_cache::{FlushedRow, Update};
+use super::space::lacks_space;
 use super::view::Closed;
 use super::{NUMBERS_START, Tables};
 
@@ -40,18 +42,19 @@ impl Tables {
         // First, because masks free the space that the memtables may lack.
         self.update_families(&has_failed).map_err(Failure::of_write)?;
         for _ in 0..closed_count {
-            let disk = &self.compactions.disk;
-            let _alone = has_failed.then(|| disk.write().unwrap_or_else(PoisonError::into_inner));
+            // On a full disk, a job would use the space that the flush needs.
+            let _turn = has_failed.then(|| self.space.account.turn());
             let begin = || (self.views.oldest_closed(), self.rows.update());
             let ((Some(oldest), rows), watch) = self.masks.watch(begin) else { break };
             let bytes = oldest.bytes;
             let flushed = self.flush_oldest(oldest, &rows, &watch);
             *has_failed = flushed.is_err();
-            flushed.map_err(|failure| {
-                self.compactions.give_up_reclaim();
-                explain(failure, bytes)
-            })?;
+            if flushed.as_ref().is_err_and(lacks_space) {
+                self.space.is_starved.store(true, Ordering::Relaxed);
+            }
+            flushed.map_err(|failure| explain(failure, bytes))?;
         }
+        self.space.is_starved.store(false, Ordering::Relaxed);
         // Records that did not change the tables, such as leases, need no flush. Without this, the log could never drop them.
         let last = self.sequence_if_flushed().filter(|last| *last > self.persisted_sequence());
         last.map_or(Ok(()), |last| {
@@ -77,8 +80,11 @@ impl Tables {
         self.end_doubt()?;
         let (sorted, list) = ([memtable.sorted()], self.views.files().list.clone());
         let (family_of, mut hashes) = (&|key: &[u8]| list.family_of(key), BTreeMap::new());
+        let overwrites = self.overwrites(1);
         let mut written = caught(|| {
-            let entries: Vec<&Entry> = Merged::new(&sorted, &[], None).collect();
+            let entries: Vec<&Entry> = Merged::new(&sorted, &[], None)
+                .filter(|entry| !overwrites.has(entry.key()))
+                .collect();
             let evacuated = BlobFiles::new();
             let mut blobs = BlobWriter::new(self, &evacuated);
             self.announce_large_values(&entries, &list, &mut blobs);
@@ -111,6 +117,7 @@ impl Tables {
                 family.add_flush(watch.unmasked(id, pieces));
             }
             list.sequence = last;
+            overwrites.note_in(list);
         })?;
         self.closed_count.fetch_sub(1, Ordering::Release);
         self.flushed_bytes.fetch_add(bytes, Ordering::Relaxed);

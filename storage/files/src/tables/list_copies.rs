@@ -13,8 +13,8 @@ use super::marker::{FORMAT, remove, temporary};
 use crate::file_operations::FileOperations;
 
 const COPIES: [&str; 2] = ["list.a", "list.b"];
-/// Maximum size of a list: room for a million files.
-const LIST_BYTES_MAX: u64 = 256 << 20;
+/// Maximum size of a list: room for four million files. A shard of 16 TB has about a twentieth of that.
+const LIST_BYTES_MAX: u64 = 1 << 30;
 
 /// Why a list was not saved.
 #[derive(Debug)]
@@ -45,6 +45,10 @@ pub(super) fn save(
     list: &FileList,
 ) -> Result<(), SaveError> {
     let (bytes, paths) = (list.encode(), COPIES.map(|name| directory.join(name)));
+    if bytes.len() as u64 > LIST_BYTES_MAX {
+        let reason = "the file list would be too long to be read again: use more shards or nodes";
+        return Err(SaveError::Unchanged(io::Error::other(reason)));
+    }
     // Both files come first, so that a full disk changes nothing.
     if let Err(error) = paths.iter().try_for_each(|it| operations.write(&temporary(it), &bytes)) {
         // If this fails too, the next save overwrites the files.

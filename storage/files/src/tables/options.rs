@@ -2,9 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quoit_storage::compaction::Limits;
 
+use super::Budget;
 use super::row_cache::ROW_BYTES_MAX;
 
 /// Number of files of the greatest size that a compaction reads, approximately.
@@ -21,13 +23,17 @@ pub struct TablesOptions {
     /// Whether the caller knows that there were tables here. If there are none now, they are
     /// reported as [`OpenReport::Rebuilt`] and not as created.
     pub expect_existing: bool,
+    /// The budget of the file system, if other tables may be there too.
+    pub budget: Option<Arc<Budget>>,
+    /// Length of a segment of the caller's log, for which the budget keeps room.
+    pub segment_bytes: u64,
     /// Size of the cache for data, index and filter blocks. Half of it is for pinned indexes and filters.
     pub block_cache_bytes: u64,
     /// Size of the cache for small entries. 0 turns it off.
     pub row_cache_bytes: u64,
     /// Size at which the caller closes a memtable. It decides how early a small store is compacted and compressed.
     pub memtable_bytes: u64,
-    /// Size at which a table file ends at the latest, before compression.
+    /// Size at which a table file ends at the latest, before compression. The budget of a small disk lowers it.
     pub file_bytes: u64,
     /// Size of the out-of-line values of a family from which on a flush or a compaction writes a blob file.
     pub blob_bytes_min: u64,
@@ -43,6 +49,8 @@ impl Default for TablesOptions {
     fn default() -> Self {
         Self {
             expect_existing: false,
+            budget: None,
+            segment_bytes: 0,
             block_cache_bytes: 64 << 20,
             row_cache_bytes: 0,
             memtable_bytes: 64 << 20,
@@ -63,11 +71,6 @@ impl TablesOptions {
             slack_bytes: SLACK_MEMTABLES * self.memtable_bytes,
             memory_bytes: self.compaction_bytes,
         }
-    }
-
-    /// The free space that the flush of a full memtable needs at most.
-    pub(super) fn flush_bytes(&self) -> u64 {
-        self.memtable_bytes + self.memtable_bytes / 4
     }
 
     /// Minimum length of a value in a blob file. Never 0, which is the length of a removal.

@@ -18,6 +18,7 @@ use super::Tables;
 use super::blobs::{BlobWriter, pointer_of};
 use super::commit::set_deleted;
 use super::files::{NewFiles, TableFile, describe};
+use super::space::SpaceGuard;
 
 /// Approximate size of an entry in a file, without its key and its value.
 const ENTRY_BYTES: u64 = 8;
@@ -77,15 +78,21 @@ impl Tables {
         let mut written =
             Written { range: range.clone(), pieces: BTreeMap::new(), files: NewFiles::default() };
         let mut growing = BTreeMap::<FamilyId, Growing>::new();
-        let add = |file: &mut Growing, blobs: &mut BlobWriter<'_>, id, mut entry| {
-            let before = blobs.bytes;
-            blobs.place(id, &mut entry)?;
-            // A job can end only where a table file does. So the values that it moves out of table files count for the cut.
-            if bytes_max < u64::MAX {
-                file.bytes += blobs.bytes - before;
-            }
-            file.add(entry)
-        };
+        let mut guard = SpaceGuard::new(self);
+        let mut add =
+            |file: &mut Growing, blobs: &mut BlobWriter<'_>, id, mut entry: InternalValue| {
+                let bytes = (entry.key.user_key.len() + entry.value.len()) as u64;
+                guard.admit(bytes + ENTRY_BYTES)?;
+                let before = blobs.bytes;
+                blobs.place(id, &mut entry)?;
+                // An evacuation copies more than the entry has. The next value is probably as large.
+                guard.admit((blobs.bytes - before).saturating_sub(bytes))?;
+                // A job can end only where a table file does. So the values that it moves out of table files count for the cut.
+                if bytes_max < u64::MAX {
+                    file.bytes += blobs.bytes - before;
+                }
+                file.add(entry)
+            };
         for entry in entries {
             let entry = entry?;
             let id = family_of(&entry.key.user_key);

@@ -33,6 +33,7 @@ mod leftovers;
 mod masks;
 mod migration;
 mod runs;
+pub(super) mod space;
 
 /// Number of flushes after which a compaction is due, however small they are.
 const GROUP: u64 = 8;

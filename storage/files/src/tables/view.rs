@@ -36,7 +36,7 @@ pub(super) struct View {
     /// The memtable for inserts.
     active: Arc<Memtable>,
     /// Closed memtables, the newest last.
-    closed: Vec<Closed>,
+    pub(super) closed: Vec<Closed>,
     pub(super) files: Arc<Files>,
 }
 

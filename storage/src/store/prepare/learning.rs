@@ -26,7 +26,7 @@ impl Writer {
         // Keys that were rebuilt are complete already. Treat them like the others: a learner must not refuse a write
         // because it holds a greater dot.
         let held = Held { is_incomplete: true, ..held };
-        match self.new_state(&mutation, &held) {
+        match self.admitted_state(&mutation, &held) {
             Ok(new_state) => {
                 MutationOutcome::Merged(self.put_if_changed(&mutation, &held, new_state))
             }

@@ -1,7 +1,13 @@
 //! A store on a full disk that gets a little space: less than a segment of the log, and enough for a short segment and
 //! a checkpoint. The simulated tables take no space, so a flush succeeds unless a test makes it fail.
 
+use quoit_ring::NodeId;
+
 use super::*;
+use crate::engine::Room;
+use crate::layout::HintKind;
+use crate::store::room::NO_ROOM;
+use crate::version::OutOfLineValue;
 
 /// The space that a full disk gets back. A segment has 4 KiB here, and a short one half of that.
 const LITTLE_BYTES: u64 = 3 << 10;
@@ -115,4 +121,68 @@ fn a_crash_at_any_step_of_the_recovery_from_a_full_disk_loses_no_acknowledged_wr
             break;
         }
     }
+}
+
+fn deletion(key: &StoredKey, time: u64) -> Mutation {
+    let version = Version { content: Content::Tombstone, ..version(key, time, 1, "") };
+    merge(key, SiblingSet::of(version))
+}
+
+fn state(key: &StoredKey, time: u64, value: &str) -> Mutation {
+    Mutation { policy: ConflictPolicy::Register, ..merge(key, set(key, time, value)) }
+}
+
+#[test]
+fn no_new_value_takes_the_reserve_whoever_sends_it() {
+    let (mut rig, key) = (Rig::new(1), key(0));
+    rig.apply(write(&key, 1, "old"));
+    rig.tables.set_room(Room::Scarce, None);
+    let refused = MutationOutcome::Refused(NO_ROOM);
+    let new = || merge(&key, set(&key, 2, "new"));
+    assert_eq!(rig.apply(write(&key, 2, "new")), refused);
+    assert_eq!(rig.apply(new()), refused);
+    assert_eq!(rig.writer.accept(state(&key, 2, "new"), None, false), refused);
+    let values = vec![OutOfLineValue { dot: version(&key, 2, 1, "").dot, bytes: "new".into() }];
+    assert_eq!(rig.apply(Mutation { values, ..mutation(&key, Change::KeepValues) }), refused);
+    let (primary, time) = (NodeId(2), HybridTime(2));
+    assert_eq!(
+        rig.writer.write_as_fallback(FallbackWrite { primary, time, mutation: new() }).0,
+        refused
+    );
+    let hint = Hint { kind: HintKind::Reference, target: primary, time, key: key.clone() };
+    assert_eq!(rig.writer.change_hints([&hint], []), Err(NO_ROOM));
+    assert!(!rig.writer.has_prepared());
+    rig.writer.begin_era();
+    assert_eq!(rig.writer.learn(new()), refused);
+}
+
+#[test]
+fn what_deletions_and_reads_need_is_written_without_room() {
+    let mut rig = Rig::new(1);
+    let [one, other, third] = [0, 2, 4].map(key);
+    rig.apply(write(&one, 1, "long value"));
+    rig.tables.set_room(Room::Exhausted, None);
+    assert!(is_merged(&rig.writer.accept(state(&one, 2, "long value"), None, false)));
+    assert!(is_merged(&rig.apply(write(&one, 3, "short"))));
+    rig.tables.set_room(Room::Exhausted, Some(one.table()));
+    assert!(is_merged(&rig.apply(write(&one, 4, "short, marked"))));
+    assert!(is_merged(&rig.apply(write(&other, 4, ""))));
+    assert!(!is_merged(&rig.apply(write(&third, 4, "event"))));
+    rig.tables.set_room(Room::Scarce, Some(one.table()));
+    assert!(is_merged(&rig.apply(write(&third, 4, "event"))));
+    rig.tables.set_room(Room::Scarce, None);
+    let expired = Version { expires: Some(HybridTime(6)), ..version(&other, 5, 1, "expired") };
+    assert!(is_merged(&rig.apply(merge(&other, SiblingSet::of(expired)))));
+    rig.tables.set_room(Room::Exhausted, None);
+    assert!(is_merged(&rig.apply(deletion(&one, 5))));
+    assert!(is_merged(&rig.apply(mutation(&other, Change::Drop))));
+}
+
+#[test]
+fn deletions_get_the_space_that_the_log_keeps_for_a_flush_that_cannot_fit() {
+    let mut rig = Rig::with(1, StoreOptions { memory_bytes_max: 64 << 20, ..options() });
+    rig.disk.limit(Some(rig.disk.used_bytes() + (3 << 20)));
+    rig.tables.set_room(Room::Exhausted, None);
+    (1..300).for_each(|time| assert!(is_merged(&rig.apply(deletion(&key(0), time)))));
+    assert!(rig.writer.log.segment_count() > 4);
 }

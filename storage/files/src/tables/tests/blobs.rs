@@ -7,9 +7,9 @@ use super::crashes::{image_of, open_unsynced_with, restore};
 use super::*;
 
 /// Stands for 1 MiB. The sizes in [`scaled`] are those of a node, in the same proportion.
-const VALUE_BYTES: u64 = 16 << 10;
+pub(super) const VALUE_BYTES: u64 = 16 << 10;
 
-fn scaled() -> TablesOptions {
+pub(super) fn scaled() -> TablesOptions {
     TablesOptions {
         blob_bytes_min: VALUE_BYTES,
         memtable_bytes: 16 * VALUE_BYTES,
@@ -27,19 +27,19 @@ fn fresh(options: TablesOptions) -> (tempfile::TempDir, Tables) {
 }
 
 /// The key of an out-of-line value of table 1.
-fn key(number: u64) -> Bytes {
+pub(super) fn key(number: u64) -> Bytes {
     [number.wrapping_mul(0x9e37_79b9_7f4a_7c15), 0x8000_0001 << 32]
         .map(u64::to_be_bytes)
         .concat()
         .into()
 }
 
-fn value(number: u64) -> Bytes {
+pub(super) fn value(number: u64) -> Bytes {
     number.to_le_bytes().repeat(VALUE_BYTES as usize / 8).into()
 }
 
 /// Writes and removes values, and flushes.
-fn write(
+pub(super) fn write(
     tables: &Tables,
     new: impl IntoIterator<Item = u64>,
     removed: impl IntoIterator<Item = u64>,
@@ -51,7 +51,7 @@ fn write(
 }
 
 /// Runs all compactions and evacuations that are due.
-fn drain(tables: &Tables) {
+pub(super) fn drain(tables: &Tables) {
     let mut before = None;
     while before.replace(tables.work().compactions) != Some(tables.work().compactions) {
         tables.compact().unwrap();
@@ -59,7 +59,7 @@ fn drain(tables: &Tables) {
     assert_eq!(bytes_on_disk(tables), tables.size().disk_bytes);
 }
 
-fn assert_has(tables: &Tables, numbers: impl IntoIterator<Item = u64>) {
+pub(super) fn assert_has(tables: &Tables, numbers: impl IntoIterator<Item = u64>) {
     numbers
         .into_iter()
         .for_each(|it| assert!(tables.get(&key(it)).unwrap() == Some(value(it)), "{it}"));
