@@ -237,7 +237,7 @@ fn merge_failed(error: MergeError) -> CommandError {
     CommandError::NotDone(with_sources(&error))
 }
 
-/// Merges the folders on another thread, and writes the results at the same time.
+/// Opens the targets, and fills them.
 async fn restore(
     client: &Client,
     contents: &Contents,
@@ -252,7 +252,24 @@ async fn restore(
         }),
         false => None,
     };
-    let targets = open_targets(client, contents, arguments, timeout, report).await?;
+    let mut targets = BTreeMap::new();
+    let mut result = open_targets(client, contents, arguments, timeout, &mut targets, report).await;
+    if result.is_ok() {
+        result = fill(client, contents, arguments, began, &targets, report).await;
+    }
+    volumes::abandon_unpublished(&targets, report).await;
+    result
+}
+
+/// Merges the folders on another thread, and writes the results at the same time.
+async fn fill(
+    client: &Client,
+    contents: &Contents,
+    arguments: &RestoreArguments,
+    began: Option<Beginning>,
+    targets: &BTreeMap<TableId, Target>,
+    report: &mut Report,
+) -> Result<(), CommandError> {
     let tables =
         report.tables.iter().map(|was| (was, targets[&was.id].restoration.table().definition()));
     let expiries = Expiries::new(contents.made, tables);
@@ -271,7 +288,7 @@ async fn restore(
         let contents = contents.clone();
         tokio::task::spawn_blocking(move || send_rows(&contents, &wanted, &sender))
     };
-    let mut writer = Writer::new(&targets, arguments.in_flight.into());
+    let mut writer = Writer::new(targets, arguments.in_flight.into());
     let mut progress = Progress::new("restore", None);
     let written = writer.run(&mut rows, &mut progress).await;
     // After an error, this ends the merge too: it can no longer send rows.
@@ -293,8 +310,8 @@ async fn restore(
     if let Some(began) = began {
         delete_others(client, contents, &cleared_last, began, report).await?;
     }
-    let published = volumes::publish(contents, &targets, arguments.allow_missing, report).await;
-    published.and(complete_definitions(client, report, &targets).await)
+    let published = volumes::publish(targets, arguments.allow_missing, report).await;
+    published.and(complete_definitions(client, report, targets).await)
 }
 
 /// Gives each target the feed and the indexes of its old table, as far as it lacks them, and waits until they are active.
@@ -325,8 +342,9 @@ async fn open_targets(
     contents: &Contents,
     arguments: &RestoreArguments,
     timeout: Duration,
+    targets: &mut BTreeMap<TableId, Target>,
     report: &mut Report,
-) -> Result<BTreeMap<TableId, Target>, CommandError> {
+) -> Result<(), CommandError> {
     // All tables are checked first, so that a refusal leaves no new table behind.
     let mut found = Vec::new();
     for was in &report.tables {
@@ -346,7 +364,6 @@ async fn open_targets(
         }
         found.push((was, name, tables::find(client, name, was).await?));
     }
-    let mut targets = BTreeMap::new();
     for (was, name, existing) in found {
         let is_new = existing.is_none();
         let table = match existing {
@@ -363,7 +380,7 @@ async fn open_targets(
         targets.insert(was.id, Target { restoration, is_new, buckets, volumes });
     }
     report.tables.retain(|was| targets.contains_key(&was.id));
-    Ok(targets)
+    Ok(())
 }
 
 /// Merges the folders, and sends the results in batches. Ends early if the receiver is dropped.

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quoit_cli::CommandError;
+use quoit_admin::names_text;
+use quoit_cli::{CommandError, note};
 use quoit_client::Client;
 use quoit_nbd::{check_free, failure, volumes_of};
 use quoit_ring::{Table, TableId};
@@ -71,12 +72,19 @@ pub(super) async fn begin(
         is_exact,
     )
     .await;
-    Ok(Some(Arc::new(begun.map_err(failure)?)))
+    let begun = begun.map_err(failure)?;
+    tokio::spawn(begun.heartbeat());
+    if !begun.replaced().is_empty() {
+        note(&format!(
+            "when it ends, the restore replaces {}: to keep their present data, stop it and use --table and --into",
+            names_text(begun.replaced())
+        ));
+    }
+    Ok(Some(Arc::new(begun)))
 }
 
 /// Publishes the images of each table whose pieces are all restored. The report gets the reasons for the other tables.
 pub(super) async fn publish(
-    contents: &Contents,
     targets: &BTreeMap<TableId, Target>,
     allows_missing: bool,
     report: &mut Report,
@@ -95,9 +103,20 @@ pub(super) async fn publish(
             continue;
         }
         match volumes.finish().await {
-            Ok(()) => drop(report.images.insert(was.id, images(contents, was, name).await?)),
+            Ok(()) => {
+                drop(report.images.insert(was.id, volumes.names().map(str::to_owned).collect()))
+            }
             Err(error) => result = result.and(Err(failure(error).prefixed(name))),
         }
     }
     result
+}
+
+/// Frees the pieces that were copied for images that are not published.
+pub(super) async fn abandon_unpublished(targets: &BTreeMap<TableId, Target>, report: &Report) {
+    let unpublished = targets.iter().filter(|(id, _)| !report.images.contains_key(id));
+    for volumes in unpublished.filter_map(|(_, target)| target.volumes.as_ref()) {
+        // If this fails, a collection frees the pieces once the heartbeats have ended.
+        let _ = volumes.abandon().await;
+    }
 }
