@@ -9,11 +9,13 @@ use quoit_objects::ViewCache;
 use quoit_protocol::activity::AskActivity;
 use quoit_protocol::change::ChangeId;
 use quoit_protocol::facts::Describe;
-use quoit_protocol::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins, SnapshotAction};
+use quoit_protocol::snapshot::{
+    AskOrigins, AskPartGaps, AskSnapshots, NodeSnapshots, Origins, PartGaps, SnapshotAction,
+};
 use quoit_protocol::transaction::TransactionId;
 use quoit_protocol::{
     AcceptLoss, AskRecord, AskRepair, AskStatus, Body, ChangeTables, ClientRequest, Limits,
-    TableChange, status::NodeStatus,
+    RunScrub, TableChange, status::NodeStatus,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, Instant, Operation, OperationError, Request, Retry, Service};
@@ -373,6 +375,18 @@ impl Client {
     #[doc(hidden)]
     pub async fn snapshot_origins(&self, node: NodeId) -> Result<Origins, StatusError> {
         self.ask_node(node, AskOrigins {}).await
+    }
+
+    /// Asks a node for which replicas its part of a snapshot does not count. For `quoit snapshot`.
+    #[doc(hidden)]
+    pub async fn snapshot_gaps(&self, node: NodeId, name: &str) -> Result<PartGaps, StatusError> {
+        self.ask_node(node, AskPartGaps { name: name.to_owned() }).await
+    }
+
+    /// Has a node verify all its data now. For `quoit scrub run`.
+    #[doc(hidden)]
+    pub async fn run_scrub(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
+        Ok(*self.ask_node(node, RunScrub {}).await?)
     }
 
     /// Carries out a request, and returns its answer. `None` if the client was closed first.

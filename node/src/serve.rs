@@ -366,6 +366,12 @@ async fn run_node(
         let end = gossip_end.await;
         end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })
     };
+    let wants_restart = async {
+        tokio::select! {
+            () = disk_service.wants_restart() => {}
+            () = running_directories.wants_restart() => {}
+        }
+    };
     tokio::select! {
         mut standing = &mut running => {
             if let Some(Ending::Split(count)) = shards.ending() {
@@ -385,7 +391,7 @@ async fn run_node(
             return Ok(if awaits_disks { Ended::ToAwaitDisks } else { Ended::As(standing) });
         }
         () = wait_for_stop(signals, reloader, service) => {}
-        () = disk_service.wants_restart() => {
+        () = wants_restart => {
             tokio::select! {
                 () = http.stop() => shards.end(Ending::Restart),
                 _ = &mut running => return Ok(Ended::ToStartAgain),

@@ -101,7 +101,7 @@ pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unkno
 pub use distrust::{Distrust, PlacementSet};
 pub use due::{DueKey, DueKeys, DueSearch};
 pub use flags::{FlagChange, FlagState};
-pub use flushed::FlushedError;
+pub use flushed::{FlushedError, distrusting, trusting_nothing};
 pub use frozen::{Frozen, FrozenRow, FrozenTrust, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};
 pub use labels::{LabelSearch, Mislabelled};
@@ -109,7 +109,9 @@ pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;
 pub use mutation::{Change, Mutation, MutationOutcome};
 pub use open::{Opened, open};
-pub use reader::{Found, PageRange, PageRow, Portion, ReadResult, Reader, StoreFigures};
+pub use reader::{
+    Found, PageRange, PageRow, Portion, ReadErrors, ReadResult, Reader, StoreFigures,
+};
 pub(crate) use record::check_record;
 pub use registers::Promised;
 pub use report::{OpenError, StoreReport};
@@ -173,6 +175,7 @@ struct Shared {
     unreadable: AtomicU64,
     /// The last damage that was found in the tables.
     damage: Mutex<Option<String>>,
+    read_errors: Mutex<ReadErrors>,
     /// Why the last flush failed; `None` if it did not.
     flush_failure: Mutex<Option<String>>,
     /// The last sequence that was committed.
@@ -200,12 +203,14 @@ struct Shared {
 }
 
 impl Shared {
-    /// Remembers damage of the tables, for the operator.
+    /// Remembers the error of a read, for the operator. An error that says nothing about the stored data is only counted.
     fn note_damage(&self, error: &EngineError) {
-        let said = error.to_string();
-        let mut last = lock(&self.damage);
-        if last.as_ref() != Some(&said) {
-            *last = Some(said);
+        match error {
+            EngineError::Damaged(_) => *lock(&self.damage) = Some(error.to_string()),
+            EngineError::Io(_) => {
+                let mut errors = lock(&self.read_errors);
+                *errors = ReadErrors { count: errors.count + 1, last: error.to_string() };
+            }
         }
     }
 }

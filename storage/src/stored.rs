@@ -21,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use quoit_ring::{HybridTime, Placement};
 
 use crate::codec;
+use crate::layout::StoredKey;
 use crate::version::SiblingSet;
 
 const FORMAT: u8 = 1;
@@ -115,6 +116,14 @@ impl Standing {
         let checksum = checksum(key, &header[..CHECKSUM_AT], set);
         header[CHECKSUM_AT..].copy_from_slice(&checksum.to_le_bytes());
     }
+}
+
+/// Whether an entry of the tables is a set with the mark of an incomplete key. Verifies nothing.
+#[inline]
+pub fn seems_incomplete(key: &[u8], value: &[u8]) -> bool {
+    let is_set = |key: StoredKey| !key.is_out_of_line();
+    matches!(value, [FORMAT, marks, ..] if marks & INCOMPLETE != 0)
+        && StoredKey::from_bytes(Bytes::copy_from_slice(key)).is_ok_and(is_set)
 }
 
 impl Stored {

@@ -1,4 +1,6 @@
-//! `quoit scrub`: shows the progress of the scrub on each node, and the damage that it found.
+//! `quoit scrub`: shows the progress of the scrub on each node, and the damage that it found, or starts a pass.
+
+mod pass;
 
 use clap::{Args, Subcommand};
 use quoit_admin::{ClusterView, bytes_text, count_text, list_text, uptime_text};
@@ -12,7 +14,7 @@ use crate::output::{Output, note};
 use crate::render::Grid;
 use crate::status::AnswerTimeout;
 
-/// Show scrub progress and the damage found.
+/// Show scrub progress and the damage found, or verify all data now.
 #[derive(Debug, Args)]
 pub struct ScrubArguments {
     #[command(subcommand)]
@@ -23,6 +25,8 @@ pub struct ScrubArguments {
 enum ScrubAction {
     /// Show each node's progress, the damage found, and what was rebuilt from other replicas.
     Status(AnswerTimeout),
+    /// Verify all files and keys now, and repair what is damaged.
+    Run(pass::RunArguments),
 }
 
 pub(crate) async fn run(
@@ -30,16 +34,21 @@ pub(crate) async fn run(
     arguments: &ScrubArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let ScrubAction::Status(timeout) = &arguments.action;
-    let view = timeout.ask_members(client).await?;
+    match &arguments.action {
+        ScrubAction::Status(timeout) => show(&timeout.ask_members(client).await?, output),
+        ScrubAction::Run(arguments) => pass::run(client, arguments, output.of_change()).await,
+    }
+}
+
+fn show(view: &ClusterView, output: Output) -> Result<(), CommandError> {
     if output.is_json() {
-        return output.json(&scrub_json(&view));
+        return output.json(&scrub_json(view));
     }
     if !view.silent.is_empty() {
         let silent: Vec<_> = view.silent.keys().copied().collect();
         note(&format!("{} did not answer", list_text(&silent)));
     }
-    output.text(&render(&view, clock::now_ms()))
+    output.text(&render(view, clock::now_ms()))
 }
 
 fn render(view: &ClusterView, now_ms: u64) -> String {

@@ -12,11 +12,13 @@ use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use quoit_admin::{Shortage, bytes_text, count_of, count_text, list_text, shortages, uptime_text};
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
-use quoit_protocol::snapshot::{NodeSnapshots, SnapshotAction, SnapshotInfo, SnapshotState};
+use quoit_protocol::snapshot::{
+    NodeSnapshots, PartGaps, SnapshotAction, SnapshotInfo, SnapshotState,
+};
 use quoit_ring::{ClusterRecord, NodeId};
 use serde_json::{Value, json};
 
-use self::gaps::Gaps;
+use self::gaps::{Gaps, gap_text, part_gaps};
 use crate::clock;
 use crate::command;
 use crate::failure::CommandError;
@@ -156,6 +158,8 @@ struct Results {
     complete: BTreeMap<NodeId, SnapshotInfo>,
     /// The reason why each other node has no snapshot.
     failed: BTreeMap<NodeId, String>,
+    /// The replicas for which each complete part does not count.
+    gaps: BTreeMap<NodeId, PartGaps>,
 }
 
 async fn create(
@@ -194,6 +198,17 @@ async fn create(
     results.failed.extend(begun.silent);
     wait(client, name, begun.nodes.into_keys().collect(), &mut results).await;
     let took = began.elapsed();
+    for (node, gaps) in part_gaps(client, name, results.complete.keys().copied()).await {
+        match gaps {
+            Ok(gaps) => {
+                results.gaps.insert(node, gaps);
+            }
+            Err(why) => {
+                results.complete.remove(&node);
+                results.failed.insert(node, format!("it was made, and then: {why}"));
+            }
+        }
+    }
     let mut record = record_of_replicas(client).await?;
     // A part may lack the fragments of a seat whose mark was cleared meanwhile.
     record.add_marks(before.marks().clone());
@@ -263,7 +278,12 @@ fn report(
     allow_missing: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let short = shortages(record, |node, _, _| results.complete.contains_key(&node));
+    let short = shortages(record, |node, vnode, placement| {
+        let replica = (vnode, placement.to_byte());
+        results.gaps.get(&node).is_some_and(|gaps| !gaps.replicas.contains(&replica))
+    });
+    let gaps =
+        Vec::from_iter(results.gaps.iter().filter_map(|(node, it)| gap_text(name, *node, it)));
     let (files, bytes) = results
         .complete
         .values()
@@ -290,11 +310,19 @@ fn report(
             ))?;
         }
         results.failed.iter().for_each(|(node, why)| note(&format!("not on {node}: {why}")));
+        gaps.iter().for_each(|text| note(text));
     }
     if let Some(Shortage { table, .. }) = short.first().filter(|_| results.failed.is_empty()) {
-        return Err(CommandError::NotDone(format!(
-            "the snapshot may lack objects of {table}, whose fragments are being rebuilt: delete it, and make another one afterwards"
-        )));
+        return Err(CommandError::NotDone(if gaps.is_empty() {
+            format!(
+                "the snapshot may lack objects of {table}, whose fragments are being rebuilt: delete it, and make another one afterwards"
+            )
+        } else {
+            format!(
+                "the snapshot may lack acknowledged writes of {table}: see `{} status`, and make another one after the repair",
+                command::client()
+            )
+        }));
     }
     if results.failed.is_empty() || (allow_missing && short.is_empty()) {
         return Ok(());
@@ -307,8 +335,7 @@ fn report(
                 .to_owned()
         }
         Some(shortage) => format!(
-            "it may lack acknowledged writes of {}: delete it, and make another one when all nodes are \
-             back",
+            "it may lack acknowledged writes of {}: delete it, and make another one",
             shortage.table
         ),
     };
@@ -321,16 +348,24 @@ fn report(
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let answers = Answers::ask(client, members(client), &SnapshotAction::List).await;
     let gaps = Gaps::ask(client, answers.nodes.keys().copied()).await;
+    let mut partial = Vec::new();
+    let snapshots = answers.nodes.values().flat_map(|node| &node.snapshots);
+    for name in BTreeSet::from_iter(snapshots.map(|info| &info.name)) {
+        let parts = part_gaps(client, name, answers.named(name).into_keys()).await;
+        partial.extend(parts.into_iter().filter_map(|(node, it)| gap_text(name, node, &it.ok()?)));
+    }
     if output.is_json() {
         let mut json = list_json(&answers);
         json["gaps"] = gaps.json();
+        json["warnings"] = json!(partial);
         return output.json(&json);
     }
     answers.note_silent();
     if answers.nodes.is_empty() {
         return Err(CommandError::NotDone("no node answers".to_owned()));
     }
-    output.text(&(render(&answers) + &gaps.render()))
+    let partial: String = partial.into_iter().map(|text| text + "\n").collect();
+    output.text(&(render(&answers) + &gaps.render() + &partial))
 }
 
 fn render(answers: &Answers) -> String {

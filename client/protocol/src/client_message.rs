@@ -14,14 +14,14 @@ use crate::hello::{Hello, Welcome};
 use crate::index::{ExportIndex, IndexPage, QueryIndex};
 use crate::members::{AskMembers, ChangeMembers, Members};
 use crate::record::{AskRecord, RecordAnswer};
-use crate::snapshot::{AskOrigins, AskSnapshots, NodeSnapshots, Origins};
+use crate::snapshot::{AskOrigins, AskPartGaps, AskSnapshots, NodeSnapshots, Origins, PartGaps};
 use crate::status::NodeStatus;
 use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::transaction::{Transact, Transacted};
 use crate::{
     AcceptLoss, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure, Get, Got,
-    Head, KeyPage, Page, Scan, ScanDescending, SpanPage, Write, Written,
+    Head, KeyPage, Page, RunScrub, Scan, ScanDescending, SpanPage, Write, Written,
 };
 
 requests! {
@@ -56,6 +56,8 @@ requests! {
         ExportSpan(Box<ExportSpan>) = 48,
         AskDisks(AskDisks) = 49,
         ExportKeys(ExportKeys) = 50,
+        RunScrub(RunScrub) = 51,
+        AskPartGaps(AskPartGaps) = 52,
     }
 }
 
@@ -98,6 +100,7 @@ crate::messages! {
         SpanPage(Box<SpanPage>) = 103,
         Disks(Box<Disks>) = 104,
         KeyPage(KeyPage) = 105,
+        PartGaps(PartGaps) = 106,
     }
 }
 
@@ -125,6 +128,7 @@ impl ClientResponse {
             | Self::Changed(_)
             | Self::Edited(_)
             | Self::Transacted(_)
+            | Self::PartGaps(_)
             | Self::Origins(_) => None,
         }
     }

@@ -45,7 +45,7 @@ pub use page::{
     Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, SpanPage,
 };
 pub use record::{AskRecord, RecordAnswer, SharedRecord};
-pub use repair::{AcceptLoss, AskRepair};
+pub use repair::{AcceptLoss, AskRepair, RunScrub};
 pub use seen::Seen;
 pub use status::AskStatus;
 pub use table_change::{ChangeTables, TableChange};

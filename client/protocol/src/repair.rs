@@ -40,6 +40,30 @@ impl Describe for AcceptLoss {
     }
 }
 
+/// The oldest client protocol with [`RunScrub`].
+const RUN_SCRUB_SINCE: u16 = 8;
+
+/// Has a node verify all its files and keys now. Answered by the node's status, in which the pass has begun.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunScrub {}
+
+impl Describe for RunScrub {
+    type Answer = Box<NodeStatus>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            version_min: RUN_SCRUB_SINCE,
+            target: Target::Node,
+            needs: Needs::Other(Need::Operate),
+            repeat: Repeat::Never,
+            // The node's status shows whether the order was carried out.
+            is_write: false,
+            label: Some(Label::Status),
+            audit: Some("run_scrub"),
+        }
+    }
+}
+
 /// Asks how far a node's replicas have been compared with the others. Answered by the node's status, which then
 /// contains a [`RepairStatus`](crate::status::RepairStatus).
 #[derive(

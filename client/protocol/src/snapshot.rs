@@ -1,6 +1,8 @@
 //! Requests for snapshots. Each node has its own snapshots, and is asked separately.
 
-use quoit_ring::NodeId;
+use std::collections::BTreeSet;
+
+use quoit_ring::{NodeId, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
@@ -8,6 +10,19 @@ use crate::rights::Need;
 
 /// The oldest client protocol with [`SnapshotAction::CreateWithId`] and [`AskOrigins`].
 pub const SNAPSHOT_IDS_SINCE: u16 = 7;
+/// The oldest client protocol with [`AskPartGaps`].
+const PART_GAPS_SINCE: u16 = 8;
+
+/// Any request about snapshots, as a node's core passes it to its driver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SnapshotQuestion {
+    /// [`AskSnapshots`].
+    Action(SnapshotAction),
+    /// [`AskOrigins`].
+    Origins,
+    /// [`AskPartGaps`], with the name of the snapshot.
+    Gaps(String),
+}
 
 /// Asks a node to create, list or delete snapshots of its data. Answered by [`NodeSnapshots`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +134,28 @@ pub struct Origin {
     pub id: Option<u64>,
     /// The members of the cluster at that time.
     pub members: Vec<NodeId>,
+}
+
+/// Asks a node for which of its replicas its part of a snapshot does not count. Answered by [`PartGaps`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskPartGaps {
+    /// Name of the snapshot.
+    pub name: String,
+}
+
+impl Describe for AskPartGaps {
+    type Answer = PartGaps;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { version_min: PART_GAPS_SINCE, ..AskOrigins {}.facts() }
+    }
+}
+
+/// The replicas of a node that had lost data, or whose shard was stopped, when it made its part of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct PartGaps {
+    /// The virtual node and the byte of the placement of each replica.
+    pub replicas: BTreeSet<(VnodeIndex, u8)>,
 }
 
 /// The snapshots on a node's disk.

@@ -247,6 +247,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         ClientResponse::Status(_)
         | ClientResponse::Traced(_)
         | ClientResponse::Snapshots(_)
+        | ClientResponse::PartGaps(_)
         | ClientResponse::Origins(_)
         | ClientResponse::Access(_)
         | ClientResponse::Backups(_)

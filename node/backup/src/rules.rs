@@ -68,7 +68,7 @@ pub(crate) fn choose(parts: &[Part]) -> Choice {
     complete.unwrap_or_else(|| {
         let nodes: Vec<NodeId> = parts.iter().map(|part| part.node).collect();
         let split =
-            "it may split transactions, because too few of its parts were made under one hold";
+            "its parts may not fit together, because too few of them were made under one hold";
         Choice { shortage: among(nodes.clone()).shortage.or(Some(split.to_owned())), nodes }
     })
 }
@@ -138,7 +138,7 @@ fn describe(shortages: &[Shortage]) -> String {
     let nodes: BTreeSet<NodeId> =
         shortages.iter().flat_map(|it| it.lacking.keys()).copied().collect();
     format!(
-        "acknowledged writes to {} may be only on {}, whose parts are missing, unusable, or were made during a refill",
+        "acknowledged writes to {} may be only on {}, whose parts are missing, unusable, or were made during a refill, after a loss, or without a disk",
         names_text(&tables),
         list_text(&Vec::from_iter(nodes))
     )

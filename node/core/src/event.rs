@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quoit_protocol::access::FileQuestion;
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::disks::DisksAction;
-use quoit_protocol::snapshot::SnapshotAction;
+use quoit_protocol::snapshot::SnapshotQuestion;
 use quoit_protocol::{ClientRequest, ClientResponse, SharedRecord};
 use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
 
@@ -193,8 +193,8 @@ pub enum Effect {
         connection: ConnectionId,
         /// The client's request id.
         request: u64,
-        /// The requested action; `None` if the client asks for the origins of the snapshots.
-        action: Option<SnapshotAction>,
+        /// What the client asks for.
+        action: SnapshotQuestion,
     },
     /// Take the next step for this node's part of a snapshot or a backup.
     Part {

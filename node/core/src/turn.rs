@@ -175,6 +175,7 @@ impl Turn<'_> {
             | ClientResponse::Record(_)
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
+            | ClientResponse::PartGaps(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)

@@ -11,6 +11,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use quoit_core::{ConnectionId, DiskSpace};
 use quoit_protocol::disks::{DataDirectory, DisksAction};
 use quoit_ring::{NodeId, ShardId};
+use tokio::sync::Notify;
 
 use crate::{disk_space, log_target};
 
@@ -57,6 +58,7 @@ pub struct Directories {
     /// For each shard: the index of its directory, and the size of its table files.
     shards: Vec<(usize, AtomicU64)>,
     quoted: fn(&Path) -> String,
+    restart: Notify,
 }
 
 impl Directory {
@@ -93,9 +95,14 @@ impl Directories {
         let place =
             |index| all.iter().position(|it| it.shards.iter().any(|it| it.index() == index));
         let shards = (0..count).map(|index| (place(index).expect("each shard has one"), 0.into()));
-        let directories = Self { node, shards: shards.collect(), all, quoted };
+        let directories =
+            Self { node, shards: shards.collect(), all, quoted, restart: Notify::new() };
         directories.all.iter().for_each(|it| directories.log_trouble(it));
         directories
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.node
     }
 
     /// All of them.
@@ -172,11 +179,26 @@ impl Directories {
         self.all.iter().filter(|it| it.shards.is_empty()).filter_map(|it| self.problem_of(it))
     }
 
-    /// Why no snapshot can be made: a shard is stopped, or the first directory, which has the folders, does not work.
-    pub(crate) fn lack(&self) -> Option<String> {
-        let needed =
-            self.all.iter().enumerate().filter(|(at, it)| *at == 0 || !it.shards.is_empty());
-        needed.filter_map(|(_, it)| self.problem_of(it)).next()
+    /// The data directory in which an absolute path lies, and the rest of the path.
+    pub(crate) fn locate<'a>(&self, path: &'a Path) -> Option<(&Directory, &'a Path)> {
+        self.all.iter().find_map(|it| Some((it, path.strip_prefix(&it.path).ok()?)))
+    }
+
+    /// The same folder in a directory that works, if this folder lies in one that does not.
+    pub(crate) fn substitute(&self, folder: &Path) -> Option<PathBuf> {
+        let folder = std::path::absolute(folder).ok()?;
+        let (_, rest) = self.locate(&folder).filter(|(it, _)| it.trouble().is_some())?;
+        Some(self.all.iter().find(|it| it.trouble().is_none())?.path.join(rest))
+    }
+
+    /// Has the program start again, so that it opens the stores anew.
+    pub(crate) fn ask_for_restart(&self) {
+        self.restart.notify_one();
+    }
+
+    /// Returns when a shard has asked for a new start.
+    pub async fn wants_restart(&self) {
+        self.restart.notified().await;
     }
 
     /// Notes the size of a shard's table files, and returns that of all table files in its directory.
@@ -228,7 +250,10 @@ mod tests {
                 format!("<{}>", it.display())
             });
         assert!(directories.give_up(directories.of(shards[1]), Trouble::Empty));
-        let problem = directories.lack().expect("a shard is stopped");
+        assert_eq!(directories.substitute(Path::new("/a/backups")), Some("/b/backups".into()));
+        assert_eq!(directories.substitute(Path::new("/c/backups")), None);
+        let problem =
+            directories.problem_of(directories.of(shards[1])).expect("a shard is stopped");
         assert!(problem.ends_with("`quoit disks replace n2 </a>`"), "{problem}");
         assert!(!directories.give_up(directories.of(shards[0]), Trouble::Empty));
         assert_eq!(directories.of(shards[0]).trouble(), None);

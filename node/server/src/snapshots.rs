@@ -4,12 +4,14 @@
 //! answer. One snapshot is made at a time, on a thread of its own. The client polls the list until the snapshot is
 //! there: if the folder is on another file system, files are copied, which may take long.
 //!
-//! A node's part has the stores of all its shards.
+//! A node's part has the stores of all its shards. It does not count for stopped shards and lost keys (`coverage`).
 //!
 //! Cost for each shard: the writer closes its memtable between two batches, with one fsync. The memtable is then
 //! flushed as usual, and files are linked. In a cluster with transactions, the core says when the store is frozen (`freezing`).
 
+mod coverage;
 mod freezing;
+mod listing;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -20,7 +22,7 @@ use std::time::{Duration, Instant};
 use quoit_core::event::{ConnectionId, Event, PartStep};
 use quoit_core::operation::not_done;
 use quoit_protocol::snapshot::{
-    NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotState,
+    NodeSnapshots, Origin, Origins, SnapshotAction, SnapshotInfo, SnapshotQuestion, SnapshotState,
 };
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::{NodeId, ShardCount, ShardId};
@@ -31,7 +33,9 @@ use quoit_storage_files::snapshot::{
 use quoit_storage_files::tables::HeldTables;
 use tokio::sync::mpsc::UnboundedSender;
 
+use self::coverage::Purpose;
 use self::freezing::{Freezing, FrozenPart};
+use self::listing::{info, nothing};
 use crate::clock::Clock;
 use crate::directories::Directories;
 use crate::log_target;
@@ -43,8 +47,8 @@ const QUESTIONS_MAX: usize = 16;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a part that has missed its hold does not count.
-const LACKS_HOLD: &str = "it may split transactions, because too few nodes took part or the voters have not agreed in time; \
-                          only `quoit restore --allow-missing` uses it";
+const LACKS_HOLD: &str = "it has missed the hold, so it may not fit the other parts: too few nodes took part, or the voters \
+                          have not agreed in time; only `quoit restore --allow-missing` uses it";
 
 /// What the threads of the service give to the event loop.
 pub enum SnapshotAnswer {
@@ -129,8 +133,8 @@ impl SnapshotService {
             node,
             durability,
             snapshots,
+            freezing: Freezing::new(freezers, directories.clone(), clock, answers.clone()),
             directories,
-            freezing: Freezing::new(freezers, clock, answers.clone()),
             last,
             questions,
             freeable: Mutex::default(),
@@ -151,7 +155,7 @@ impl SnapshotService {
         id: u64,
     ) -> Result<Duration, String> {
         // The names of operators' snapshots have no spaces.
-        let part = self.inner.freeze(&format!("backup {name}"))?;
+        let part = self.inner.freeze(&format!("backup {name}"), Purpose::Backup)?;
         let took = part.took;
         self.inner.store(snapshots, name, Some(id), part).map(|_| took)
     }
@@ -169,6 +173,18 @@ impl SnapshotService {
     /// Takes hold of the present table files of each shard.
     pub fn hold_tables(&self) -> Vec<HeldTables> {
         self.inner.freezing.freezers.iter().map(|freezer| freezer.tables().hold()).collect()
+    }
+
+    /// Has all shards verify and repair their file with this checksum. Shards share files after a split.
+    pub fn report_damage(&self, checksum: u128) {
+        for freezer in &self.inner.freezing.freezers {
+            freezer.tables().doubt_files(|it| it == checksum);
+        }
+    }
+
+    /// Has the file of a store verified and repaired that could not be copied.
+    pub fn report_unreadable(&self, path: &Path) {
+        self.inner.report_unreadable(path);
     }
 
     /// How much deleting all snapshots would free at least on the file system of `data`, in bytes. Returns the last
@@ -191,12 +207,12 @@ impl SnapshotService {
         bytes
     }
 
-    /// Starts to answer a request. One without an action asks for the origins. Without a cluster record, no snapshot is made.
+    /// Starts to answer a request. Without a cluster record, no snapshot is made.
     pub(crate) fn ask(
         &self,
         connection: ConnectionId,
         request: u64,
-        action: Option<SnapshotAction>,
+        action: SnapshotQuestion,
         has_record: bool,
     ) {
         let inner = self.inner.clone();
@@ -217,22 +233,24 @@ impl SnapshotService {
 }
 
 impl Inner {
-    fn answer(
-        self: &Arc<Self>,
-        action: Option<SnapshotAction>,
-        has_record: bool,
-    ) -> ClientResponse {
+    fn answer(self: &Arc<Self>, action: SnapshotQuestion, has_record: bool) -> ClientResponse {
         let listed = |()| Ok(Box::new(self.list()?).into());
         let answer = match action {
-            None => self.origins(),
-            Some(SnapshotAction::List) => listed(()),
-            Some(SnapshotAction::Create { name }) => {
+            SnapshotQuestion::Origins => self.origins(),
+            SnapshotQuestion::Gaps(name) => parsed(&name).and_then(|name| {
+                let gaps = coverage::gaps_in(&self.snapshots.folder(&name), self.node);
+                gaps.map(Into::into).map_err(SnapshotRefusal::NotServing)
+            }),
+            SnapshotQuestion::Action(SnapshotAction::List) => listed(()),
+            SnapshotQuestion::Action(SnapshotAction::Create { name }) => {
                 self.begin(&name, None, has_record).and_then(listed)
             }
-            Some(SnapshotAction::CreateWithId { name, id }) => {
+            SnapshotQuestion::Action(SnapshotAction::CreateWithId { name, id }) => {
                 self.begin(&name, Some(id), has_record).and_then(listed)
             }
-            Some(SnapshotAction::Delete { name }) => self.delete(&name).and_then(listed),
+            SnapshotQuestion::Action(SnapshotAction::Delete { name }) => {
+                self.delete(&name).and_then(listed)
+            }
         };
         match answer {
             Ok(answer) => answer,
@@ -291,27 +309,30 @@ impl Inner {
         Ok(())
     }
 
-    /// Takes the state of all stores. A part without some shards would look as if their keys were absent.
-    fn freeze(&self, snapshot: &str) -> Result<FrozenPart, String> {
-        let check = || self.directories.lack().map_or(Ok(()), Err);
-        check()?;
-        let part = self.freezing.freeze(snapshot)?;
-        check().map(|()| part)
+    /// Takes the state of all stores.
+    fn freeze(&self, snapshot: &str, purpose: Purpose) -> Result<FrozenPart, String> {
+        let mut part = self.freezing.freeze(snapshot)?;
+        // After the hold, because this may read files.
+        for (store, freezer) in part.frozen.iter_mut().zip(&self.freezing.freezers) {
+            coverage::leave_out_gaps(store, freezer, &part.record, purpose)?;
+        }
+        Ok(part)
     }
 
-    /// Where the files of a shard go that lies on another disk than a folder of snapshots in the first data directory: into the same
+    /// Where the files of a shard go that lies in another data directory than a folder of snapshots: into the same
     /// folder of its own directory, so that they can be linked. `None` if they go into that folder itself.
     fn annex(&self, snapshots: &Snapshots, shard: ShardId) -> Option<PathBuf> {
-        let (first, own) = (&self.directories.all()[0].path, &self.directories.of(shard).path);
-        let root = std::path::absolute(snapshots.root()).ok().filter(|_| first != own)?;
+        let root = std::path::absolute(snapshots.root()).ok()?;
+        let own = Some(self.directories.of(shard)).filter(|it| it.trouble().is_none())?;
+        let (home, rest) = self.directories.locate(&root).filter(|(it, _)| it.path != own.path)?;
         // Another file system is mounted there to get all files.
         let device = |path: &Path| path.ancestors().find_map(|it| Some(it.metadata().ok()?.dev()));
-        Some(own.join(root.strip_prefix(first).ok()?)).filter(|_| device(&root) == device(first))
+        (device(&root) == device(&home.path)).then(|| own.path.join(rest))
     }
 
     fn make(&self, name: SnapshotName, id: Option<u64>) {
         let began = Instant::now();
-        let part = self.freeze(&name.to_string());
+        let part = self.freeze(&name.to_string(), Purpose::Snapshot);
         let outcome =
             match part.and_then(|part| self.store(&self.snapshots, name.clone(), id, part)) {
                 Ok(manifest) => {
@@ -365,6 +386,9 @@ impl Inner {
             let name = &manifest.name;
             tracing::warn!(target: log_target::SNAPSHOTS, %name, reason = LACKS_HOLD, "a part does not count");
         }
+        let substitute =
+            self.directories.substitute(snapshots.root()).map(|it| Snapshots::new(&it));
+        let snapshots = substitute.as_ref().unwrap_or(snapshots);
         let annexes = Vec::from_iter(manifest.shards.all().map(|it| self.annex(snapshots, it)));
         let stores = frozen.iter().zip(&annexes).map(|(it, annex)| HeldStore {
             tables: &it.tables,
@@ -373,7 +397,21 @@ impl Inner {
         });
         snapshots
             .create(manifest, &Vec::from_iter(stores))
+            .inspect_err(|error| {
+                if let SnapshotError::Io { path, .. } = error {
+                    self.report_unreadable(path);
+                }
+            })
             .map_err(|error| quoit_ring::with_sources(&error))
+    }
+
+    /// Has the file with the number in this path verified, in each shard that has one.
+    fn report_unreadable(&self, path: &Path) {
+        for tables in self.freezing.freezers.iter().map(Freezer::tables) {
+            if let Some(file) = tables.hold().tables.iter().find(|it| path.ends_with(&it.name)) {
+                tables.doubt_files(|it| it == file.checksum);
+            }
+        }
     }
 
     fn delete(&self, name: &str) -> Result<(), SnapshotRefusal> {
@@ -440,38 +478,4 @@ fn parsed(name: &str) -> Result<SnapshotName, SnapshotRefusal> {
     name.parse().map_err(|error: quoit_storage_files::snapshot::NameError| {
         SnapshotRefusal::Invalid(error.to_string())
     })
-}
-
-/// The entry of a snapshot of which only the name is known.
-fn nothing(name: String) -> SnapshotInfo {
-    let state = SnapshotState::Making;
-    SnapshotInfo { name, state, made_ms: 0, took_ms: 0, files: 0, bytes: 0, own_bytes: 0 }
-}
-
-fn info(listed: Listed, last: Option<&Attempt>) -> SnapshotInfo {
-    let took_ms = match last {
-        Some(Attempt { name, outcome: AttemptOutcome::Done { took_ms } })
-            if *name == listed.name =>
-        {
-            *took_ms
-        }
-        _ => 0,
-    };
-    let nothing = nothing(listed.name.to_string());
-    match listed.manifest {
-        Ok(manifest) => SnapshotInfo {
-            state: match manifest.lacks_hold() {
-                // Clients of all releases report this state with its reason, and do not count the part.
-                true => SnapshotState::Damaged(LACKS_HOLD.to_owned()),
-                false => SnapshotState::Whole,
-            },
-            made_ms: manifest.made_ms,
-            took_ms,
-            files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
-            bytes: manifest.bytes(),
-            own_bytes: listed.own_bytes,
-            ..nothing
-        },
-        Err(reason) => SnapshotInfo { state: SnapshotState::Damaged(reason), ..nothing },
-    }
 }

@@ -9,7 +9,7 @@
 //!   (`documents`). Each save takes several fsyncs, for which no write waits.
 //! - The **readers** never wait for an fsync. Their queue has priorities (`reads`).
 //! - The flushing and the compacting threads work in the background (`maintenance`). If they fall behind, the
-//!   writer slows down (`throttle`).
+//!   writer slows down (`throttle`). The first compacting thread also repairs damaged files (`damage`).
 //! - While single writes follow each other closely, the writer and the event loop stay awake (`polling`).
 //! - Snapshots need the whole store at one moment. They have the writer close the tables' memory between two
 //!   batches (`freezer`).
@@ -17,6 +17,7 @@
 //! The channels have no limit of their own. The core has at most `storage_requests_max` requests in progress,
 //! and nothing else goes through the channels.
 
+mod damage;
 mod documents;
 mod freezer;
 mod maintenance;
@@ -48,6 +49,7 @@ pub use requests::{Answered, Answers, Request, Requests};
 use crate::clock::Clock;
 use crate::log_target;
 use crate::metrics::Metrics;
+use damage::{DamageRepair, Findings};
 use documents::save_loop;
 use maintenance::{compact_loop, flush_loop, further_compact_loop};
 use reads::{Reads, read_loop};
@@ -114,6 +116,7 @@ pub struct StorageWorker {
     reader: Reader,
     freezer: Freezer,
     removal: Arc<Removal>,
+    findings: Arc<Findings>,
     polling: Arc<Polling>,
     /// Number of bytes of values that wait for the writer.
     waiting_bytes: Arc<AtomicUsize>,
@@ -193,15 +196,18 @@ impl StorageWorker {
         let writes = Arc::new(Mutex::new(Some(writes)));
         let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
         let removal = Arc::new(Removal::default());
-        let (compacted, asked, stop) = (freezer.clone(), removal.clone(), stopping.clone());
+        let findings = Arc::new(Findings::default());
+        let repair = DamageRepair::new(freezer.clone(), removal.clone(), findings.clone());
+        let (compacted, stop) = (freezer.clone(), stopping.clone());
         let reclaim = reclaim::ReclaimTrigger::new(parts.reader.clone());
-        let work = move || compact_loop(&compacted, &asked, reclaim, &stop);
+        let work = move || compact_loop(&compacted, repair, reclaim, &stop);
         threads.push(spawn("quoit-compact", Box::new(work))?);
         let worker = Self {
             writes,
             documents: Some(documents),
             freezer,
             removal,
+            findings,
             polling,
             reads,
             reader: parts.reader,
@@ -273,6 +279,11 @@ impl StorageWorker {
     /// may lose these ranges of stored keys. Call this about once a second.
     pub fn decide_removal(&self, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
         self.removal.decide(may_give_up);
+    }
+
+    /// What the compaction thread has found out about damage.
+    pub(crate) fn findings(&self) -> &Findings {
+        &self.findings
     }
 
     /// Takes the state of the whole store at one moment, for snapshots.

@@ -58,6 +58,12 @@ impl Host for Server {
         self.snapshots.make_in(snapshots, name, id)
     }
 
+    fn report_damage(&self, _name: &str, checksum: &str) {
+        if let Ok(checksum) = u128::from_str_radix(checksum, 16) {
+            self.snapshots.report_damage(checksum);
+        }
+    }
+
     fn hold_tables(&self) -> Vec<HeldTables> {
         self.snapshots.hold_tables()
     }

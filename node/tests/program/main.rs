@@ -12,6 +12,7 @@ mod codes;
 mod commands;
 mod copies;
 mod corpus;
+mod damage;
 mod dashboards;
 mod datacenters;
 mod directories;

@@ -15,7 +15,8 @@
 //! | `commit`, `list_copies` | changing the list durably, and deleting files |
 //! | `open`, `guard`, `marker` | opening: verify the files, and rebuild the tables if they cannot be trusted |
 //! | `migration` | the tables of earlier releases |
-//! | `reported`, `excision`, `blocks` | damage: find it, cut out blocks, compute indexes anew |
+//! | `reported`, `excision`, `blocks`, `salvage` | damage: find it, cut out blocks, compute indexes anew, replace broken files |
+//! | `suspects`, `gaps` | the keys whose data intact files lack |
 //! | `failure` | classify errors |
 //! | `held` | the files of one moment, for snapshots |
 //! | `figures` | sizes and work, for metrics |
@@ -46,8 +47,8 @@
 //! one bad key must not stop a node.
 //!
 //! A damaged block stops every compaction that reads it. The caller should then cut it out
-//! ([`prepare_excision`](Tables::prepare_excision)), or if that is not possible [`condemn`](Tables::condemn) the tables
-//! before runs pile up. Damage that only reads have met should be cut out as well
+//! ([`prepare_excision`](Tables::prepare_excision)) before runs pile up.
+//! Damage that only reads have met should be cut out as well
 //! ([`prepare_repair`](Tables::prepare_repair)): it hides keys, and the next compaction may never come.
 //!
 //! A failed write is no damage. So a failed flush is never reported as damage, and a failed compaction only if the data
@@ -66,6 +67,7 @@ mod families;
 mod figures;
 mod files;
 mod flush;
+mod gaps;
 mod guard;
 mod held;
 mod key_filter;
@@ -82,8 +84,10 @@ mod pinned;
 mod purge;
 mod reported;
 mod row_cache;
+mod salvage;
 mod scan;
 mod space;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -114,6 +118,7 @@ use self::{
     reported::Reported,
     row_cache::RowCache,
     space::Space,
+    suspects::Suspects,
     view::Views,
 };
 use crate::file_operations::{FileOperations, FileSystem};
@@ -121,6 +126,7 @@ pub use budget::{Balance, Budget};
 pub use compaction::Reclaim;
 pub use excision::Excision;
 pub use figures::{FileContents, TablesWork};
+pub use gaps::Gaps;
 pub use held::{HeldFile, HeldTables, SmallFiles};
 pub use open::remove_leftovers;
 pub use options::{Compression, OpenReport, TablesError, TablesOptions};
@@ -164,6 +170,7 @@ pub struct Tables {
     next_number: AtomicU64,
     /// Damage that reads have met.
     reported: Reported,
+    suspects: Suspects,
     _lock: Option<File>,
 }
 
@@ -202,6 +209,7 @@ impl Tables {
         let (sequence, files) =
             (list.sequence, Arc::new(Files::new(list, tables, blobs, &options)));
         Tables {
+            suspects: Suspects::load(&paths, &files.list),
             paths,
             operations,
             published: AtomicU64::new(sequence.0),
@@ -231,13 +239,6 @@ impl Tables {
     pub fn acknowledge_rebuild(&self) -> Result<(), TablesError> {
         let path = self.paths.rebuilt();
         marker::remove(&*self.operations, &path).map_err(TablesError::io(&path))
-    }
-
-    /// Makes the next open replace these tables by empty ones, and report [`OpenReport::Rebuilt`]. For damage that an
-    /// open does not notice, such as a block that stops every compaction.
-    pub fn condemn(&self, reason: &str) -> Result<(), TablesError> {
-        let path = self.paths.condemned();
-        marker::replace(&*self.operations, &path, reason.as_bytes()).map_err(TablesError::io(&path))
     }
 
     /// The directory of the tables.

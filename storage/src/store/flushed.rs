@@ -1,9 +1,14 @@
 //! The state of the virtual nodes that belongs to the tables' files, and its encoding in snapshots.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::collections::BTreeSet;
 
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quoit_ring::{Placement, VnodeCount, VnodeIndex};
+
+use super::distrust::{Distrust, PlacementSet};
 use super::vnodes::Vnodes;
 use crate::engine::Sequence;
+use crate::stored::Era;
 
 /// The format without virtual nodes that are distrusted for some of their tables only. Earlier programs read it.
 const FORMAT: u8 = 1;
@@ -29,6 +34,37 @@ pub enum FlushedError {
          use a newer program"
     )]
     Format(u8),
+}
+
+/// Changes the encoded state of a snapshot, so that the snapshot does not count for these placements in these virtual nodes. A restore
+/// still uses the rows that it has there.
+///
+/// # Errors
+/// [`FlushedError`].
+pub fn distrusting(
+    flushed: &[u8],
+    gaps: &BTreeSet<(VnodeIndex, Placement)>,
+) -> Result<Bytes, FlushedError> {
+    let Flushed { sequence, mut vnodes } = Flushed::decode(flushed)?;
+    for &(vnode, placement) in gaps {
+        let placements = match vnodes.distrust(vnode) {
+            None => Some(PlacementSet::from(placement)),
+            Some(Distrust::Of(others)) => others.with(placement),
+            Some(Distrust::All) => continue,
+        };
+        vnodes.distrust_some(Era(vnodes.era().0 + 1), &[vnode]);
+        if let Some(placements) = placements {
+            vnodes.trust(vnode, placements);
+        }
+    }
+    Ok(Flushed { sequence, vnodes }.encode())
+}
+
+/// The encoded state of a snapshot that counts for no key.
+pub fn trusting_nothing(count: VnodeCount) -> Bytes {
+    let mut vnodes = Vnodes::new(count);
+    vnodes.begin_era(Era(1));
+    Flushed { sequence: Sequence(0), vnodes }.encode()
 }
 
 impl Flushed {

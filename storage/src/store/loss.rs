@@ -42,8 +42,15 @@ pub fn vnodes_of(ranges: &[Range<Bytes>], vnodes: VnodeCount) -> BTreeSet<VnodeI
 
 impl Writer {
     /// Distrusts the virtual nodes of some ranges of keys with the next commit; in tables with N = 1 only the keys in
-    /// these ranges. [`is_held_by_others`] must be true for the ranges.
+    /// these ranges. Unless [`is_held_by_others`] is true for the ranges, open the store again after the loss: only a start counts the
+    /// data for other nodes, and restores its hints.
     pub fn distrust_ranges(&mut self, lost: &[Range<Bytes>]) {
+        if !is_held_by_others(lost) {
+            // A later dot of these actors would claim the lost ones.
+            let actors = std::mem::take(&mut self.fallback_actors);
+            self.lose_actors(actors.into_values());
+        }
+        let lost = &Vec::from_iter(lost.iter().filter(|it| it.start[..] < FOR_OTHERS[..]).cloned());
         let before = self.pending_vnodes().clone();
         let hit = vnodes_of(lost, self.options.vnodes);
         // Only a new era can make stored sets incomplete again, and it distrusts every virtual node. So restore the

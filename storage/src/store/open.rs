@@ -64,6 +64,7 @@ pub fn open(
         has_lost: AtomicBool::new(false),
         unreadable: AtomicU64::new(0),
         damage: Mutex::new(None),
+        read_errors: Mutex::default(),
         flush_failure: Mutex::new(None),
         committed: AtomicU64::new(log.last_sequence().0),
         durable: AtomicU64::new(log.synced_sequence().0),

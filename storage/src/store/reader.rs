@@ -108,6 +108,15 @@ pub struct Reader {
     pub(super) placement: Option<Placement>,
 }
 
+/// The reads that have failed for a reason that is no damage, such as a lack of file descriptors.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReadErrors {
+    /// Number of such reads since the start.
+    pub count: u64,
+    /// The error of the last such read.
+    pub last: String,
+}
+
 /// Figures for people and metrics.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StoreFigures {
@@ -125,6 +134,8 @@ pub struct StoreFigures {
     pub unreadable: u64,
     /// The last damage that a read found in the tables.
     pub damage: Option<String>,
+    /// The failed reads that have found no damage.
+    pub read_errors: Box<ReadErrors>,
     /// Why the last flush failed; `None` if it succeeded. Nothing is lost, but memory and log grow until the store
     /// refuses writes.
     pub flush_failure: Option<String>,
@@ -342,6 +353,7 @@ impl Reader {
         // Each lock has a statement of its own. Otherwise the writer would wait for it until all figures are there.
         let tables = lock(&self.shared.tables).iter().map(|(id, it)| (*id, *it)).collect();
         let damage = lock(&self.shared.damage).clone();
+        let read_errors = Box::new(lock(&self.shared.read_errors).clone());
         let flush_failure = lock(&self.shared.flush_failure).clone();
         StoreFigures {
             tables,
@@ -351,6 +363,7 @@ impl Reader {
             sequence: self.shared.committed.load(Ordering::Relaxed),
             unreadable: self.shared.unreadable.load(Ordering::Relaxed),
             damage,
+            read_errors,
             flush_failure,
             distrusted: self.shared.vnodes.get().distrusted_count(),
             stand_in_bytes: self.shared.stand_in_bytes.load(Ordering::Relaxed),

@@ -10,7 +10,7 @@ use quoit_ring::{Placement, TableId, VnodeIndex};
 use super::derived::{lacks_entries, seems_surplus};
 use super::reader::whole_bytes;
 use super::scan::{first_readable_leaf, scan_range};
-use super::{Reader, Unwanted, Writer, compare::Unknown};
+use super::{Reader, Unwanted, Writer, compare::Unknown, lock};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
 use crate::engine::Scope;
@@ -58,11 +58,14 @@ pub struct Scrubbed {
     pub misderived: Vec<StoredKey>,
     /// Approximate size of the whole store.
     pub total_bytes: u64,
+    /// Whether the findings may come from errors that are no damage. Repeat such a step.
+    pub is_disturbed: bool,
 }
 
 impl Reader {
     /// Reads and verifies the next entries.
     pub fn scrub(&self, step: &ScrubStep) -> Scrubbed {
+        let errors_before = lock(&self.shared.read_errors).count;
         let size = self.engine.size();
         let total_bytes = size.disk_bytes + self.engine.memory_bytes();
         let mut found = Scrubbed { total_bytes, ..Scrubbed::default() };
@@ -117,6 +120,8 @@ impl Reader {
             found.hidden = Some(first..end);
             found.until = (end < LEAVES).then(|| leaf_range(end).0);
         }
+        found.is_disturbed = (failed || !found.damaged.is_empty())
+            && lock(&self.shared.read_errors).count > errors_before;
         found
     }
 

@@ -1,11 +1,11 @@
-//! Finds the snapshots of which the members do not have all parts, for `quoit snapshot list`.
+//! Finds the snapshots of which the members do not have all parts, and the parts that lack data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use quoit_admin::list_text;
-use quoit_client::Client;
-use quoit_protocol::snapshot::Origin;
+use quoit_admin::{count_of, list_text};
+use quoit_client::{Client, FailureCode};
+use quoit_protocol::snapshot::{Origin, PartGaps};
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
 
@@ -78,6 +78,35 @@ impl Gaps {
         };
         self.0.iter().map(gap).collect()
     }
+}
+
+/// Asks these nodes for which replicas their parts of a snapshot do not count. A node of an earlier release cannot tell, and names none.
+pub(super) async fn part_gaps(
+    client: &Client,
+    name: &str,
+    nodes: impl Iterator<Item = NodeId>,
+) -> Vec<(NodeId, Result<PartGaps, String>)> {
+    let asked = nodes.map(|node| async move {
+        let gaps =
+            match tokio::time::timeout(ANSWER_TIMEOUT, client.snapshot_gaps(node, name)).await {
+                Ok(Err(error)) if matches!(error.refusal(), Some((FailureCode::Protocol, _))) => {
+                    Ok(PartGaps::default())
+                }
+                Ok(answer) => answer.map_err(|error| crate::failure::one_line(&error)),
+                Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
+            };
+        (node, gaps)
+    });
+    join_all(asked).await
+}
+
+/// Describes the gaps of a part; `None` if it has none.
+pub(super) fn gap_text(name: &str, node: NodeId, gaps: &PartGaps) -> Option<String> {
+    let vnodes = BTreeSet::from_iter(gaps.replicas.iter().map(|(vnode, _)| vnode));
+    let count = count_of(vnodes.len() as u64, "virtual node");
+    (!vnodes.is_empty()).then(|| {
+        format!("{name} on {node} does not count in {count}: data was lost, or a disk had failed")
+    })
 }
 
 #[cfg(test)]

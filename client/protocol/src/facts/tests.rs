@@ -128,6 +128,8 @@ fn all_requests_have_the_listed_facts() {
             Box::new(ReadLane::new(TABLE, FeedId(1), Lane(0), LanePosition::End)).into(),
             "7 read Hedged - Watch -",
         ),
+        (crate::RunScrub {}.into(), "8 Operate Never - Status run_scrub"),
+        (crate::snapshot::AskPartGaps { name: name() }.into(), "8 Observe Never - Status -"),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
         (

@@ -23,6 +23,8 @@ pub(crate) enum Question {
     Status(StatusDetail),
     /// To accept a loss, and for the status afterwards.
     AcceptLoss(AcceptLoss),
+    /// To begin a pass of the scrub, and for the status afterwards.
+    RunScrub,
 }
 
 /// The requests that wait for replies.

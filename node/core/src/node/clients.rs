@@ -1,6 +1,7 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
 use quoit_protocol::rights::Rights;
+use quoit_protocol::snapshot::SnapshotQuestion;
 use quoit_protocol::{ClientRequest, Export, Failure, FailureCode, Get, Scan, StageKind, Write};
 use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
@@ -95,14 +96,22 @@ impl NodeCore {
                 );
             }
             ClientRequest::AskSnapshots(asked) => {
-                let action = Some(asked.action);
+                let action = SnapshotQuestion::Action(asked.action);
                 effects.push(Effect::Snapshots { connection, request, action });
             }
             ClientRequest::AskDisks(asked) => {
                 effects.push(Effect::Disks { connection, request, action: asked.action });
             }
             ClientRequest::AskOrigins(_) => {
-                effects.push(Effect::Snapshots { connection, request, action: None });
+                let action = SnapshotQuestion::Origins;
+                effects.push(Effect::Snapshots { connection, request, action });
+            }
+            ClientRequest::AskPartGaps(asked) => {
+                let action = SnapshotQuestion::Gaps(asked.name);
+                effects.push(Effect::Snapshots { connection, request, action });
+            }
+            ClientRequest::RunScrub(_) => {
+                self.ask_all_shards((connection, request), Question::RunScrub, now, effects);
             }
             ClientRequest::ChangeTables(change) => {
                 self.on_change_tables((connection, request), change, now, effects);

@@ -1,4 +1,4 @@
-//! Decides when this replica may give up damaged blocks of its tables.
+//! Takes the driver's reports of damage, and decides when this replica may give up damaged blocks of its tables.
 //!
 //! It then stops counting in the blocks' virtual nodes until the other replicas have refilled them. If one of these is
 //! away, or has lost data itself, that could take long, and the keys could miss their quorum. Until the blocks are given
@@ -9,10 +9,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quoit_ring::{HybridTime, NodeId, VnodeIndex};
+use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
 use super::NodeCore;
 use crate::repair::anti_entropy::Wanted;
+use crate::repair::scrub::{FileState, damaged::is_replica_of};
 use crate::shard::Removal;
 use crate::time::Now;
 
@@ -20,6 +22,23 @@ use crate::time::Now;
 const COMPARE_EVERY_MS: u64 = 30_000;
 
 impl NodeCore {
+    /// Whether an operator has asked for a pass of the scrub since the last call. The driver then verifies all files, and the pass waits
+    /// for that. Call this after each batch of events.
+    pub fn take_scrub_order(&mut self) -> bool {
+        self.shard.scrub.take_order()
+    }
+
+    /// Sets whether the driver still verifies files, and whether damaged files wait for their repair.
+    pub fn set_file_state(&mut self, is_verifying: bool, has_damage: bool) {
+        self.shard.scrub.files = FileState { is_verifying, has_damage };
+    }
+
+    /// Has keys rebuilt whose data the files lack.
+    pub fn rebuild_keys(&mut self, mut keys: Vec<StoredKey>, now: Now) {
+        keys.retain(|key| is_replica_of(key, &self.cluster));
+        self.shard.scrub.damaged.add(keys, now.instant);
+    }
+
     /// Whether this replica may give up everything that it holds in these ranges of stored keys. The first call for a
     /// range begins the comparisons on which the answer depends, so repeat the call about once a second.
     pub fn may_give_up(&mut self, lost: &[Range<Bytes>], now: Now) -> bool {

@@ -238,9 +238,17 @@ impl NodeCore {
             }
             Question::Members => self.tell(to, Box::new(self.members()).into(), now, effects),
             Question::Status(more) => self.on_ask_status(to, more, now, effects),
+            Question::RunScrub => {
+                match self.stop_reason() {
+                    Some(_) => self.shard.scrub.skip_pass(now),
+                    None => self.shard.scrub.run(now),
+                }
+                self.on_ask_status(to, StatusDetail::Nothing, now, effects);
+            }
             Question::AcceptLoss(accept) => {
                 if accept.vnode.is_none_or(|it| self.shard().is_whole() || self.cluster.has(it)) {
                     self.accept_loss(accept.vnode, now, effects);
+                    self.shard.scrub.damaged.give_up(accept.vnode, &mut turn!(self, now, effects));
                 }
                 self.on_ask_status(to, StatusDetail::Nothing, now, effects);
             }

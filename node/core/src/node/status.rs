@@ -87,13 +87,7 @@ impl NodeCore {
             ));
         }
         let scrub = self.shard.scrub.status(self.shard(), self.shard.cleanup.dropped_keys);
-        if scrub.waiting > 0 || scrub.hidden > 0 {
-            problems.push(format!(
-                "the scrub has found damage: {} keys are being rebuilt from the other replicas, and \
-                 blocks in {} places of the tables cannot be read (`quoit scrub status`)",
-                scrub.waiting, scrub.hidden
-            ));
-        }
+        problems.extend(self.shard.scrub.problems(&self.cluster));
         let waiting = self.not_ready(now);
         let has_started = waiting.is_empty() || self.cluster.continuity.is_declared_dead();
         let state = match (has_started, problems.is_empty()) {
@@ -102,6 +96,7 @@ impl NodeCore {
             (true, true) => "serving",
         };
         problems.extend(self.observer.notices.space_problem.clone());
+        problems.extend(self.shard.scrub.read_problem(&figures.read_errors, now.instant));
         problems.extend(self.reload_problem());
         problems.extend(self.shared_id_problems());
         problems.extend(self.cluster.continuity.twins.iter().map(Twin::to_string));

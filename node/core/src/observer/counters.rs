@@ -159,6 +159,7 @@ impl Counters {
             | ClientResponse::Record(_)
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
+            | ClientResponse::PartGaps(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)

@@ -12,6 +12,10 @@
 //!
 //! Data that a cleanup has missed is reported to it. The position of the pass is saved from time to time, so that also a node
 //! that restarts every day completes its passes.
+//!
+//! A pass that an operator has **ordered** begins after the driver has verified the checksums of all files, and hardly pauses.
+
+pub(crate) mod damaged;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range as Span;
@@ -21,17 +25,19 @@ use quoit_protocol::status::ScrubStatus;
 use quoit_ring::{ClusterRecord, Placement, ShardId, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::{StoredKey, token_of};
-use quoit_storage::store::{Change, Found, Mutation, Portion, ScrubStep, Scrubbed};
+use quoit_storage::store::{Change, Found, Mutation, ReadErrors, ScrubStep, Scrubbed};
 use quoit_storage::version::Dot;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use super::anti_entropy::{Wanted, request_rebuild};
+use self::damaged::DamagedKeys;
+use super::anti_entropy::Wanted;
 use super::cleanup::unwanted;
+use crate::cluster::Cluster;
 use crate::event::{CoreTask, StorageRequest};
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
-use crate::time::Instant;
+use crate::time::{Instant, Now};
 use crate::turn::Turn;
 
 /// Name of the small document with the position of the pass.
@@ -52,10 +58,10 @@ const PAUSE_MS: (u64, u64) = (5, 60_000);
 const RETRY_MS: u64 = 1_000;
 /// How often the position is saved, in milliseconds.
 const SAVE_MS: u64 = 600_000;
-/// Maximum number of damaged keys that are remembered. The next pass finds the others.
-const DAMAGED_MAX: usize = 4_096;
-/// How often a damaged key is checked, in milliseconds.
-const CHECK_MS: u64 = 1_000;
+/// Maximum number of repetitions of a step after errors that are no damage. Data that stays unreadable is then rebuilt.
+const REPEATS_MAX: u32 = 60;
+/// How long the status shows such an error, in milliseconds.
+const READ_ERROR_MS: u64 = 3_000;
 /// Pause before hidden keys are looked for again in the next range of leaves, in milliseconds.
 const RECOUNT_MS: u64 = 2_000;
 /// Minimum length of this pause, as a multiple of the time that the last recount took. A recount keeps the store from writing, and in
@@ -89,6 +95,24 @@ impl ScrubState {
     }
 }
 
+/// What the driver knows about the files.
+#[derive(Default)]
+pub(crate) struct FileState {
+    pub(crate) is_verifying: bool,
+    pub(crate) has_damage: bool,
+}
+
+/// How far an ordered pass is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// The driver does not know of the order yet.
+    Given,
+    /// The driver verifies the files.
+    Files,
+    /// The pass reads the keys.
+    Keys,
+}
+
 /// The scrub of this node.
 pub(crate) struct Scrub {
     state: ScrubState,
@@ -98,11 +122,13 @@ pub(crate) struct Scrub {
     save_at: Instant,
     bytes: u64,
     total_bytes: u64,
-    /// Damaged keys, and when each is checked again.
-    damaged: BTreeMap<StoredKey, Instant>,
-    check_at: Option<Instant>,
-    /// The damaged key that is being checked.
-    checking: Option<StoredKey>,
+    pub(crate) damaged: DamagedKeys,
+    pub(crate) files: FileState,
+    order: Option<Order>,
+    /// Number of steps in a row that errors have disturbed.
+    repeats: u32,
+    /// The last count of [`ReadErrors`], and when it was first seen.
+    read_errors: (u64, Instant),
     /// Leaves of the digests in which damage may hide keys: ranges, by their first leaf.
     hidden: BTreeMap<usize, usize>,
     /// First leaf of the range that was computed again last.
@@ -110,8 +136,6 @@ pub(crate) struct Scrub {
     recount_at: Option<Instant>,
     /// When each unanswered recount was asked for, oldest first.
     recounting: VecDeque<Instant>,
-    damaged_found: u64,
-    rebuilt: u64,
 }
 
 impl Scrub {
@@ -123,22 +147,48 @@ impl Scrub {
             save_at: now.plus_ms(SAVE_MS),
             bytes: 0,
             total_bytes: 0,
-            damaged: BTreeMap::new(),
-            check_at: None,
-            checking: None,
+            damaged: DamagedKeys::default(),
+            files: FileState::default(),
+            order: None,
+            repeats: 0,
+            read_errors: (0, now),
             hidden: BTreeMap::new(),
             last_recounted: 0,
             recount_at: None,
             recounting: VecDeque::new(),
-            damaged_found: 0,
-            rebuilt: 0,
         }
+    }
+
+    /// Begins an ordered pass, in place of the present one.
+    pub(crate) fn run(&mut self, now: Now) {
+        self.order = Some(Order::Given);
+        self.state.from.clear();
+        // Clients tell by these times whether a pass is under way, also after the clock has gone back.
+        self.state.began_ms = now.wall.0.max(self.state.ended_ms + 1);
+        self.bytes = 0;
+        self.next_at = now.instant.plus_ms(PAUSE_MS.0);
+    }
+
+    /// Ends an ordered pass at once, in a shard that has no data to verify.
+    pub(crate) fn skip_pass(&mut self, now: Now) {
+        self.state.began_ms = now.wall.0.max(self.state.ended_ms + 1);
+        self.state.ended_ms = self.state.began_ms;
+    }
+
+    /// Whether the driver is to verify the files. True once for each order.
+    pub(crate) fn take_order(&mut self) -> bool {
+        let is_new = self.order == Some(Order::Given);
+        if is_new {
+            self.order = Some(Order::Files);
+            self.files.is_verifying = true;
+        }
+        is_new
     }
 
     /// When [`Scrub::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let step_at = (!self.is_reading).then_some(self.next_at);
-        [step_at, self.check_at, self.recount_at].into_iter().flatten().min()
+        [step_at, self.damaged.check_at, self.recount_at].into_iter().flatten().min()
     }
 
     /// Progress and results, for `quoit scrub status`, which also shows the number of keys of `dropped` tables that were removed.
@@ -149,12 +199,49 @@ impl Scrub {
             permille: shard.permille_at(token_of(&self.state.from)),
             bytes: self.bytes,
             total_bytes: self.total_bytes,
-            damaged: self.damaged_found,
-            mended: self.rebuilt,
-            waiting: self.damaged.len() as u64,
-            hidden: u32::try_from(self.hidden.len()).unwrap_or(u32::MAX),
+            damaged: self.damaged.found,
+            mended: self.damaged.rebuilt,
+            waiting: self.damaged.keys.len() as u64,
+            hidden: u32::try_from(self.damaged_places()).unwrap_or(u32::MAX),
             dropped,
         }
+    }
+
+    fn damaged_places(&self) -> usize {
+        self.hidden.len().max(self.files.has_damage.into())
+    }
+
+    /// The damage that is not repaired yet, as texts for `quoit status`.
+    pub(crate) fn problems(&self, cluster: &Cluster) -> Vec<String> {
+        let (lost, mut problems) = (self.damaged.lost(cluster), Vec::new());
+        if let Some((key, table)) = lost.first() {
+            problems.push(format!(
+                "{} keys have lost data that no other replica has, such as one of table {} in vnode {}: no snapshot or backup is \
+                 complete until they are written again, deleted, or given up with `quoit repair accept-loss --node {} --all`",
+                lost.len(),
+                table.name,
+                cluster.consensus.current().map_or(0, |it| it.vnodes.vnode_of(key.token()).0),
+                cluster.own()
+            ));
+        }
+        let (waiting, places) = (self.damaged.keys.len() - lost.len(), self.damaged_places());
+        if waiting > 0 || places > 0 {
+            problems.push(format!(
+                "the scrub has found damage: {waiting} keys are being rebuilt from the other replicas, and \
+                 blocks in {places} places of the tables cannot be read (`quoit scrub status`)"
+            ));
+        }
+        problems
+    }
+
+    /// Says that reads fail for a reason that is no damage, until that has passed.
+    pub(crate) fn read_problem(&mut self, errors: &ReadErrors, now: Instant) -> Option<String> {
+        if errors.count > self.read_errors.0 {
+            self.read_errors = (errors.count, now);
+        }
+        let is_recent = errors.count > 0 && now.ms_since(self.read_errors.1) < READ_ERROR_MS;
+        is_recent
+            .then(|| format!("{}; nothing is lost, and the other replicas answer", errors.last))
     }
 
     /// Reads the next step, and checks damaged keys and hidden ranges again, as far as they are due.
@@ -165,13 +252,13 @@ impl Scrub {
         leftover_vnodes: &LeftoverVnodes,
     ) {
         let now = turn.instant();
-        if self.check_at.is_some_and(|at| at <= now) {
-            self.check_damaged(turn);
+        if self.damaged.check_at.is_some_and(|at| at <= now) {
+            self.damaged.check_next(turn);
         }
         if self.recount_at.is_some_and(|at| at <= now) {
             self.recount_next(turn);
         }
-        let is_off = turn.cluster.config.scrub_period_ms == 0;
+        let is_off = turn.cluster.config.scrub_period_ms == 0 && self.order.is_none();
         if self.is_reading || self.next_at > now {
             return;
         }
@@ -179,11 +266,13 @@ impl Scrub {
             self.next_at = now.plus_ms(if is_off { PAUSE_MS.1 } else { RETRY_MS });
             return;
         };
-        if turn.is_storage_full() {
+        if turn.is_storage_full() || (self.order == Some(Order::Files) && self.files.is_verifying) {
             self.next_at = now.plus_ms(RETRY_MS);
             return;
         }
-        if self.state.from.is_empty() {
+        if self.order.is_some() {
+            self.order = Some(Order::Keys);
+        } else if self.state.from.is_empty() {
             self.state.began_ms = turn.now.wall.0;
             self.bytes = 0;
         }
@@ -208,15 +297,18 @@ impl Scrub {
     ) -> Option<Wanted> {
         let now = turn.instant();
         self.is_reading = false;
+        if matches!(self.order, Some(Order::Given | Order::Files)) {
+            // The step belongs to the pass that the order has replaced.
+            return None;
+        }
+        self.repeats = if found.is_disturbed { self.repeats.saturating_add(1) } else { 0 };
+        if (1..=REPEATS_MAX).contains(&self.repeats) {
+            self.on_failed(now);
+            return None;
+        }
         self.bytes += found.bytes;
         self.total_bytes = found.total_bytes;
-        for key in found.damaged {
-            if self.damaged.len() < DAMAGED_MAX && !self.damaged.contains_key(&key) {
-                self.damaged_found += 1;
-                self.damaged.insert(key, now);
-                self.check_at = Some(now);
-            }
-        }
+        self.damaged.add(found.damaged, now);
         delete_strays(found.strays, turn);
         delete_misplaced(found.listed, turn);
         if !found.misderived.is_empty() {
@@ -238,6 +330,9 @@ impl Scrub {
 
     /// Pause after a step with this many bytes, so that the pass keeps its rate.
     fn pause_ms(&self, bytes: u64, turn: &Turn<'_>) -> u64 {
+        if self.order.is_some() {
+            return PAUSE_MS.0;
+        }
         let period_ms = turn.cluster.config.scrub_period_ms.max(1);
         let rate = (self.total_bytes.saturating_mul(1_000) / period_ms).max(RATE_MIN);
         (bytes.saturating_mul(1_000) / rate).clamp(PAUSE_MS.0, PAUSE_MS.1)
@@ -246,7 +341,8 @@ impl Scrub {
     fn end_pass(&mut self, turn: &mut Turn<'_>) {
         let now = turn.instant();
         self.state.from.clear();
-        self.state.ended_ms = turn.now.wall.0;
+        self.state.ended_ms = turn.now.wall.0.max(self.state.began_ms);
+        self.order = None;
         // A small store is verified long before the next pass is due.
         let period_ms = turn.cluster.config.scrub_period_ms;
         let took_ms = turn.now.wall.0.saturating_sub(self.state.began_ms);
@@ -317,45 +413,9 @@ impl Scrub {
         vnodes
     }
 
-    /// Reads the next damaged key that is due, to see whether it was rebuilt.
-    fn check_damaged(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.instant();
-        self.check_at = None;
-        let Some((key, at)) = self.damaged.iter_mut().min_by_key(|(_, at)| **at) else { return };
-        if *at > now {
-            self.check_at = Some(*at);
-            return;
-        }
-        *at = now.plus_ms(CHECK_MS);
-        self.checking = Some(key.clone());
-        let record = turn.cluster.consensus.current();
-        let table = record.and_then(|record| record.table_by_id(key.table()));
-        // A key of a dropped table is not replicated any more.
-        let placement = table.map_or(Placement::NONE, Table::placement);
-        let request =
-            StorageRequest::Read { key: key.clone(), placement, values: Some(Portion::ALL) };
-        turn.outbox.ask_storage_for_core(CoreTask::ScrubRead, request);
-    }
-
-    /// A damaged key was read again. If it is still damaged, another rebuild begins.
+    /// A damaged key was read again.
     pub(crate) fn on_checked(&mut self, found: &Found, turn: &mut Turn<'_>) {
-        let Some(key) = self.checking.take() else { return };
-        self.check_at = Some(turn.instant());
-        if let Found::Set(_) = found {
-            self.rebuilt += u64::from(self.damaged.remove(&key).is_some());
-            return;
-        }
-        let own = turn.own();
-        let Some(record) = turn.cluster.consensus.current() else { return };
-        let vnode = record.vnodes.vnode_of(key.token());
-        let table = record.table_by_id(key.table());
-        let is_primary = |table: &Table| record.is_primary(own, vnode, table.placement());
-        if turn.cluster.has(vnode) && table.is_some_and(is_primary) {
-            request_rebuild(key, own, turn);
-        } else {
-            // This node is no replica of the key, so nobody asks it for the key.
-            self.damaged.remove(&key);
-        }
+        self.damaged.on_checked(found, turn);
     }
 
     /// A step has failed.
@@ -451,6 +511,20 @@ mod tests {
         scrub.on_recount_ended(bench.now());
         assert_eq!(recounts_in(89, &mut scrub, &mut bench), 0);
         assert_eq!(recounts_in(10, &mut scrub, &mut bench), 1);
+    }
+
+    #[test]
+    fn an_error_that_passes_is_no_damage_and_is_forgotten() {
+        let mut bench = Bench::new(record(1, Vec::new()));
+        let mut scrub = Scrub::new(ScrubState::default(), bench.now());
+        let found = Scrubbed { hidden: Some(0..9), is_disturbed: true, ..Scrubbed::default() };
+        for step in 0..=REPEATS_MAX {
+            bench.call(|it, turn| scrub.on_scrubbed(found.clone(), turn, &it.leftover_vnodes));
+            assert_eq!(scrub.hidden.is_empty(), step < REPEATS_MAX);
+        }
+        let errors = ReadErrors { count: 1, last: "too many open files".to_owned() };
+        assert!(scrub.read_problem(&errors, bench.now()).is_some());
+        assert_eq!(scrub.read_problem(&errors, bench.now().plus_ms(READ_ERROR_MS)), None);
     }
 
     #[test]

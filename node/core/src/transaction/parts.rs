@@ -221,7 +221,10 @@ impl Part {
     ) -> bool {
         let fellows = self.fellows(snapshot, reports, turn);
         let mut members = record.members.iter().map(|member| member.id);
-        let has_all = members.all(|it| fellows.contains(&it) || !turn.cluster.is_reachable(it));
+        // A member whose first shard is stopped makes a part for its other shards.
+        let is_expected =
+            |it| turn.cluster.is_reachable(it) || turn.cluster.liveness.is_stopped(it);
+        let has_all = members.all(|it| fellows.contains(&it) || !is_expected(it));
         let wait_ms = match fellows.first() == Some(&turn.own()) {
             true if has_all => 0,
             true => GATHER_MS,

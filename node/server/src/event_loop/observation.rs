@@ -54,7 +54,7 @@ impl EventLoop {
     /// Does what is due about once a second.
     pub(super) fn observe(&mut self, now: Now) {
         if self.core.stop_reason().is_none() {
-            self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+            self.follow_repair(now);
         }
         let held = self.storage.reader().figures();
         self.observe_space(held.size.disk_bytes, now);
@@ -69,6 +69,19 @@ impl EventLoop {
         let mut all = self.observe_shard(held, now);
         all.add(others);
         self.show(all);
+    }
+
+    /// Connects the repair of the files with the core.
+    fn follow_repair(&mut self, now: Now) {
+        self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
+        // In the order in which damage passes these stages, so that it is in one of them.
+        let is_verifying = self.storage.freezer().tables().has_doubts();
+        let findings = self.storage.findings();
+        self.core.set_file_state(is_verifying, findings.has_damage());
+        self.core.rebuild_keys(findings.take_keys(), now);
+        if findings.needs_restart() {
+            self.directories.ask_for_restart();
+        }
     }
 
     /// Has the node split if a peer has more shards.

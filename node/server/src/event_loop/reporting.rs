@@ -16,6 +16,9 @@ impl EventLoop {
         if self.announced_incarnation != self.core.incarnation() {
             self.share_hello();
         }
+        if self.core.take_scrub_order() {
+            self.storage.freezer().tables().doubt_files(|_| true);
+        }
         let busy = began.elapsed();
         self.busy += busy;
         // The node's figure is the mean of its loops.

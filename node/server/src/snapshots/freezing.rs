@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,9 @@ use quoit_ring::{ClusterRecord, Epoch, ShardCount};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::SnapshotAnswer;
+use super::coverage;
 use crate::clock::Clock;
+use crate::directories::Directories;
 use crate::storage_worker::{Freezer, FrozenStore};
 
 /// How long a thread waits for the next step. The core gives up earlier, so only an event loop that has ended takes this long.
@@ -21,6 +23,7 @@ const STEP_MAX: Duration = Duration::from_secs(120);
 pub(super) struct Freezing {
     /// By shard index.
     pub(super) freezers: Vec<Freezer>,
+    directories: Arc<Directories>,
     clock: Clock,
     events: UnboundedSender<SnapshotAnswer>,
     /// The threads that wait for steps, by the name of their snapshot.
@@ -41,11 +44,12 @@ pub(super) struct FrozenPart {
 impl Freezing {
     pub(super) fn new(
         freezers: Vec<Freezer>,
+        directories: Arc<Directories>,
         clock: Clock,
         events: UnboundedSender<SnapshotAnswer>,
     ) -> Self {
         assert_eq!(ShardCount::at_most(freezers.len()).get(), freezers.len(), "one for each shard");
-        Self { freezers, clock, events, waiting: Mutex::default() }
+        Self { freezers, directories, clock, events, waiting: Mutex::default() }
     }
 
     /// Takes the state for this node's part of a snapshot. Blocks until the core knows whether the part counts.
@@ -71,7 +75,7 @@ impl Freezing {
             match steps.recv_timeout(STEP_MAX).map_err(|_| "the node is stopping")? {
                 PartStep::Freeze(record) => {
                     let (made_ms, began) = (self.clock.wall().0, Instant::now());
-                    let frozen = self.freeze_stores()?;
+                    let frozen = self.freeze_stores(&record)?;
                     let record = ClusterRecord::clone(&record);
                     part = Some(FrozenPart {
                         frozen,
@@ -93,15 +97,22 @@ impl Freezing {
     }
 
     /// Freezes all stores at the same time, so that a hold has to last for only one flush.
-    fn freeze_stores(&self) -> Result<Vec<FrozenStore>, String> {
+    fn freeze_stores(&self, record: &ClusterRecord) -> Result<Vec<FrozenStore>, String> {
         if let [only] = &self.freezers[..] {
             return Ok(vec![only.freeze().map_err(|error| error.to_string())?]);
         }
         thread::scope(|scope| {
             let mut threads = Vec::new();
-            for freezer in &self.freezers {
+            let shards = ShardCount::at_most(self.freezers.len()).all();
+            for (shard, freezer) in shards.zip(&self.freezers) {
+                let works = move || self.directories.of(shard).trouble().is_none();
+                // The disk may also fail during the flush.
+                let freeze = move || match works().then(|| freezer.freeze()).filter(|_| works()) {
+                    Some(frozen) => frozen.map_err(|error| error.to_string()),
+                    None => coverage::of_stopped(freezer, shard, self.directories.node(), record),
+                };
                 let builder = thread::Builder::new().name("quoit-snapshot".into());
-                let spawned = builder.spawn_scoped(scope, move || freezer.freeze());
+                let spawned = builder.spawn_scoped(scope, freeze);
                 threads.push(spawned.map_err(|error| error.to_string())?);
             }
             let mut stores = Vec::new();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -24,6 +24,7 @@ use super::files::Files;
 use super::guard::says_damage;
 use super::marker::sync_parent;
 use super::output::write_behind;
+use super::suspects::is_suspicious;
 
 /// A value is stored compressed if that saves its length divided by this.
 const SAVING_DIVISOR: usize = 8;
@@ -54,6 +55,10 @@ pub(super) struct BlobWriter<'a> {
     compresses: bool,
     growing: BTreeMap<FamilyId, Growing>,
     finished: BlobFiles,
+    /// No file of this flush or compaction has a lower number.
+    first_number: u64,
+    /// Whether an entry makes its table file a suspect.
+    has_suspicious: bool,
     /// The size of all files so far.
     pub(super) bytes: u64,
 }
@@ -85,14 +90,7 @@ impl BlobFile {
 
     /// Reads the whole file, and compares it with its checksum.
     pub(super) fn is_intact(&self) -> io::Result<bool> {
-        let (mut file, mut checksum) = (File::open(&self.path)?, Xxh3Default::new());
-        let mut piece = vec![0; PIECE_BYTES];
-        loop {
-            match file.read(&mut piece)? {
-                0 => return Ok(checksum.digest128() == self.listed.checksum),
-                read => checksum.update(&piece[..read]),
-            }
-        }
+        Ok(checksum_of(&self.path)? == self.listed.checksum)
     }
 
     /// Reads and verifies a value.
@@ -132,7 +130,7 @@ impl Tables {
             if !says_damage(&error) {
                 return EngineError::Io(reason);
             }
-            self.evacuations.note_damage(pointer.number);
+            self.note_damaged_blob(pointer.number);
             EngineError::Damaged(reason)
         })
     }
@@ -149,6 +147,8 @@ impl<'a> BlobWriter<'a> {
             compresses: tables.compression_for(&files) != CompressionType::None,
             growing: BTreeMap::new(),
             finished: BlobFiles::new(),
+            first_number: tables.next_number.load(Ordering::Relaxed),
+            has_suspicious: false,
             bytes: 0,
         }
     }
@@ -169,9 +169,16 @@ impl<'a> BlobWriter<'a> {
 
     /// Writes the value of an entry to a blob file if it belongs there, and changes the entry into what the table file gets.
     pub(super) fn place(&mut self, id: FamilyId, entry: &mut InternalValue) -> io::Result<()> {
+        self.has_suspicious |= is_suspicious(entry);
         let pointer = if let Some(pointer) = pointer_of(entry) {
             let Some(blob) = self.evacuated.get(&pointer.number) else { return Ok(()) };
-            let value = self.tables.evacuations.read(blob, &pointer)?;
+            let value = self.tables.evacuations.read(blob, &pointer).inspect_err(|error| {
+                // The file can go only after a rebuild has written the value again.
+                if says_damage(error) {
+                    self.tables.reported.note_value(&entry.key.user_key);
+                }
+            })?;
+            self.has_suspicious |= value.is_none();
             value.map(|value| self.append(id, &value)).transpose()?
         } else if self.is_large(&entry.key.user_key, &entry.value) && !self.is_list_full {
             let large_bytes = self.large_bytes.entry(id).or_default();
@@ -201,6 +208,10 @@ impl<'a> BlobWriter<'a> {
         }
         if let Some(blob) = self.finished.values().next() {
             sync_parent(&*self.tables.operations, &blob.path)?;
+        }
+        if self.has_suspicious {
+            let end = self.tables.next_number.load(Ordering::Relaxed);
+            self.tables.suspects.note_written(self.first_number..end);
         }
         Ok(self.finished)
     }
@@ -249,6 +260,18 @@ impl<'a> BlobWriter<'a> {
         blob.listed.checksum = checksum.digest128();
         self.finished.insert(number, Arc::new(blob));
         Ok(())
+    }
+}
+
+/// Reads a whole table file or blob file, and returns its checksum.
+pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
+    let (mut file, mut checksum) = (File::open(path)?, Xxh3Default::new());
+    let mut piece = vec![0; PIECE_BYTES];
+    loop {
+        match file.read(&mut piece)? {
+            0 => return Ok(checksum.digest128()),
+            read => checksum.update(&piece[..read]),
+        }
     }
 }
 

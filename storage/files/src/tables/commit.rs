@@ -59,6 +59,7 @@ impl Tables {
         // The others are deleted here.
         added.blobs.retain(|number, _| listed.contains_key(number));
         added.tables.retain(|file| listed.contains_key(&file.table.id()));
+        self.pass_on_suspicion(&before.list, &list, &added)?;
         match list_copies::save(&*self.operations, &self.paths.directory, &list) {
             Ok(()) => added.set_deleted(false),
             Err(SaveError::Unchanged(error)) => return Err(error.into()),

@@ -130,6 +130,9 @@ impl Tables {
         let Some(failure) = done.err().filter(|_| !self.compactions.is_stopped()) else {
             return Ok(());
         };
+        if failure.may_be_damage() {
+            self.reported.doubt(merge.inputs.iter().flatten().map(|(table, _)| table.id()));
+        }
         if merge.is_evacuation() {
             self.evacuations.give_up();
             return Err(failure.of_write());

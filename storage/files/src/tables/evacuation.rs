@@ -92,7 +92,7 @@ impl Evacuations {
             if matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) {
                 tracing::error!(
                     file = pointer.number, %error,
-                    "a value in a blob file is lost; a read or the scrub rebuilds its key from the other replicas"
+                    "a value in a blob file is lost; its key is rebuilt from the other replicas, if it has any"
                 );
                 return Ok(None);
             }
@@ -107,12 +107,11 @@ impl Evacuations {
 }
 
 impl Tables {
-    /// Whether damaged blob files were found, and all of them are gone. Returns `true` once for each such repair.
-    pub fn take_blob_repair(&self) -> bool {
-        let mut state = self.evacuations.state();
-        let (files, had_damage) = (self.views.files(), !state.damaged.is_empty());
+    /// Whether a blob file is known to be damaged, and is not evacuated yet.
+    pub(super) fn has_damaged_blobs(&self) -> bool {
+        let (mut state, files) = (self.evacuations.state(), self.views.files());
         state.damaged.retain(|number| files.blobs.contains_key(number));
-        had_damage && state.damaged.is_empty()
+        !state.damaged.is_empty()
     }
 
     /// Verifies one blob file if that is due. The scrub reads only live values, but damage in a dead one spoils snapshots too.

@@ -6,7 +6,7 @@
 //! same length, because the table's index contains the offset of every block.
 //!
 //! The blocks are found where a compaction has failed ([`Tables::prepare_excision`]), or where reads have met damage
-//! ([`Tables::prepare_repair`], see `reported`).
+//! ([`Tables::prepare_repair`], see `reported`). A file with other damage is replaced as a whole (see `salvage`).
 //!
 //! **What is lost.** Keys whose newest version was in the block look absent afterwards, or show an older version. So
 //! the caller must durably distrust the ranges of [`Excision::lost`] before it calls [`Excision::commit`]. Until then
@@ -29,13 +29,17 @@ use lsm_tree::table::{Block, BlockOffset, DataBlock};
 use lsm_tree::{CompressionType, InternalValue, Table, ValueType};
 use quoit_storage::engine::EngineError;
 use quoit_storage::file_list::{Border, overlap};
+use quoit_storage::layout::token_of;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Tables;
 use super::blocks::{BlockEntry, DamagedBlock, Unread, damaged_blocks, read_block, write_block};
 use super::commit::Memtables;
+use super::failure::Failure;
 use super::files::{Files, NewFiles};
+use super::guard::{Flaw, open_table};
 use super::marker::sync_parent;
+use super::salvage::{Salvaged, key_span};
 
 /// Prefix of the rewritten files before they replace the originals. The next open removes files with this name.
 const BESIDE: &str = ".tmp-excised-";
@@ -54,7 +58,18 @@ const ZEROS_TRIED: usize = 32;
 pub struct Excision<'a> {
     tables: &'a Tables,
     copies: Vec<Copy>,
+    salvaged: Vec<Salvaged>,
+    /// The numbers of the damaged files.
+    numbers: Vec<u64>,
     lost: Vec<Range<Bytes>>,
+}
+
+/// The damage of a table file.
+pub(super) enum Diagnosis {
+    /// Only these blocks are damaged.
+    Blocks(Vec<DamagedBlock>),
+    /// The file must be replaced.
+    Broken,
 }
 
 struct Copy {
@@ -70,8 +85,7 @@ impl Tables {
     /// Slow. One thread at a time may cut blocks out.
     ///
     /// # Errors
-    /// After [`EngineError::Damaged`], the damage cannot be cut out: rebuild all tables ([`Tables::condemn`]). After
-    /// [`EngineError::Io`], the copies cannot be written now.
+    /// The files cannot be read or written now.
     pub fn prepare_excision(&self) -> Result<Option<Excision<'_>>, EngineError> {
         self.excision_of(self.damaged_inputs())
     }
@@ -81,16 +95,57 @@ impl Tables {
         &self,
         tables: Vec<Table>,
     ) -> Result<Option<Excision<'_>>, EngineError> {
-        let mut excision = Excision { tables: self, copies: Vec::new(), lost: Vec::new() };
+        self.excision_by(tables, Self::diagnose)
+    }
+
+    /// Like [`Tables::excision_of`], with a function that finds the damage of a file.
+    pub(super) fn excision_by(
+        &self,
+        tables: Vec<Table>,
+        diagnose: fn(&Self, &Table) -> Result<Option<Diagnosis>, EngineError>,
+    ) -> Result<Option<Excision<'_>>, EngineError> {
+        let mut excision = Excision {
+            tables: self,
+            copies: Vec::new(),
+            salvaged: Vec::new(),
+            numbers: Vec::new(),
+            lost: Vec::new(),
+        };
         // In the order of `reported_damage`, and each file once.
         let tables: BTreeMap<u64, Table> = tables.into_iter().map(|it| (it.id(), it)).collect();
-        for table in tables.into_values() {
-            let damaged = damaged_blocks(&table)?;
-            if !damaged.is_empty() {
-                excision.add(&table, &damaged)?;
-            }
+        for (number, table) in tables {
+            let Some(diagnosis) = diagnose(self, &table)? else {
+                self.reported.forget(number);
+                continue;
+            };
+            let lost = match diagnosis {
+                Diagnosis::Blocks(damaged) => match excision.add(&table, &damaged) {
+                    Err(EngineError::Damaged(_)) => excision.add_remains(&table),
+                    added => added,
+                },
+                Diagnosis::Broken => excision.add_remains(&table),
+            }?;
+            excision.numbers.push(number);
+            excision.lost.extend_from_slice(&lost);
+            self.reported.set_found(number, lost);
         }
-        Ok((!excision.copies.is_empty()).then_some(excision))
+        Ok((!excision.numbers.is_empty()).then_some(excision))
+    }
+
+    /// Reads a whole table file; `None` if it is intact.
+    pub(super) fn diagnose(&self, table: &Table) -> Result<Option<Diagnosis>, EngineError> {
+        let damaged = match damaged_blocks(table) {
+            Ok(none) if none.is_empty() && !self.differs_from_list(table.id())? => return Ok(None),
+            Ok(damaged) => damaged,
+            Err(EngineError::Damaged(_)) => Vec::new(),
+            Err(error @ EngineError::Io(_)) => return Err(error),
+        };
+        // A copy would keep damage of the structure, under a checksum that says that all is well.
+        match open_table(&self.paths, &self.blocks, table.id()) {
+            Ok(_) if !damaged.is_empty() => Ok(Some(Diagnosis::Blocks(damaged))),
+            Err(Flaw::Io(_, error)) => Err(EngineError::Io(error.to_string())),
+            Ok(_) | Err(_) => Ok(Some(Diagnosis::Broken)),
+        }
     }
 }
 
@@ -106,6 +161,11 @@ impl Excision<'_> {
     /// The disk failed. Some files may have been replaced.
     pub fn commit(mut self) -> io::Result<()> {
         let operations = &*self.tables.operations;
+        let _inspection = self.tables.suspects.lock_inspection();
+        self.tables.suspect(self.files_with_lost_tokens())?;
+        for salvaged in std::mem::take(&mut self.salvaged) {
+            self.tables.commit_salvaged(salvaged).map_err(|it| io::Error::other(it.of_write()))?;
+        }
         for copy in &mut self.copies {
             let number = copy.table.id();
             let path = self.tables.paths.table(number);
@@ -121,25 +181,53 @@ impl Excision<'_> {
             self.tables.blocks.renew(&copy.table, std::mem::take(&mut copy.replacements));
             self.tables.rows.clear();
             sync_parent(operations, &path)?;
-            self.tables.reported.forget(number);
         }
+        self.numbers.iter().for_each(|number| self.tables.reported.forget(*number));
+        // A broken file stays if a mask or a compaction has changed one of its pieces meanwhile.
+        let is_copied = |number: &u64| self.copies.iter().any(|it| it.table.id() == *number);
+        self.tables.reported.doubt(self.numbers.iter().copied().filter(|it| !is_copied(it)));
         Ok(())
     }
 
-    fn add(&mut self, table: &Table, damaged: &[DamagedBlock]) -> Result<(), EngineError> {
+    /// The files that may have the set of a lost out-of-line value. Both have the same token.
+    fn files_with_lost_tokens(&self) -> Vec<u64> {
+        let is_hit = |span: Range<Bytes>| {
+            let (first, last) = (token_of(&span.start), token_of(&span.end));
+            self.lost.iter().any(|it| token_of(&it.start) <= last && first <= token_of(&it.end))
+        };
+        let files = self.tables.views.files();
+        let hit = files.tables().into_values().filter(|table| is_hit(key_span(table)));
+        hit.map(Table::id).collect()
+    }
+
+    /// Writes a copy of a file without its damaged blocks. Returns the lost ranges.
+    fn add(
+        &mut self,
+        table: &Table,
+        damaged: &[DamagedBlock],
+    ) -> Result<Vec<Range<Bytes>>, EngineError> {
         let directory = &self.tables.paths.directory;
         let beside = directory.join(format!("{BESIDE}{}", table.id()));
-        let (checksum, replacements) = (0, Vec::new());
-        self.copies.push(Copy { table: table.clone(), beside, checksum, replacements });
-        let copy = self.copies.last_mut().expect("one was just added");
+        let mut copy = Copy { table: table.clone(), beside, checksum: 0, replacements: Vec::new() };
         let compression = table.metadata.data_block_compression;
         let unusable = |unread: Unread| unread.of_table(table);
         copy.checksum =
             write_copy(&table.path, &copy.beside, damaged, compression).map_err(unusable)?;
         copy.replacements =
             read_replacements(&copy.beside, damaged, compression).map_err(unusable)?;
-        self.lost.extend(lost_ranges(&self.tables.views.files(), table, damaged));
-        Ok(())
+        self.copies.push(copy);
+        Ok(lost_ranges(&self.tables.views.files(), table, damaged))
+    }
+
+    /// Writes new files with what can be read of a file. Returns the lost ranges.
+    fn add_remains(&mut self, table: &Table) -> Result<Vec<Range<Bytes>>, EngineError> {
+        let mut lost = Vec::new();
+        for remains in self.tables.remains_of(table)? {
+            lost.extend(remains.lost.clone());
+            self.salvaged
+                .push(self.tables.write_remains(table, remains).map_err(Failure::of_write)?);
+        }
+        Ok(lost)
     }
 }
 
@@ -179,16 +267,14 @@ pub(super) fn lost_ranges(
     lost
 }
 
-impl Drop for Excision<'_> {
+impl Drop for Copy {
     fn drop(&mut self) {
-        for copy in &self.copies {
-            // After a commit the file is gone. After another error, the next open deletes it.
-            let _ = fs::remove_file(&copy.beside);
-        }
+        // After a commit the file is gone. After another error, the next open deletes it.
+        let _ = fs::remove_file(&self.beside);
     }
 }
 
-fn next_key(key: &Bytes) -> Bytes {
+pub(super) fn next_key(key: &Bytes) -> Bytes {
     [&key[..], &[0]].concat().into()
 }
 

@@ -38,7 +38,7 @@ pub struct HeldTables {
     pub tables: Vec<HeldFile>,
     /// The small files that a snapshot needs beside the table files.
     pub small: SmallFiles,
-    _files: Arc<Files>,
+    pub(super) files: Arc<Files>,
 }
 
 impl Tables {
@@ -54,7 +54,7 @@ impl Tables {
             directory: self.paths.directory.clone(),
             tables: tables.collect(),
             small: vec![(LIST_FILE.to_owned(), files.list.encode())],
-            _files: files,
+            files,
         }
     }
 

@@ -5,7 +5,7 @@
 //!
 //! - `.lock`: locked while the tables are open.
 //! - `.marker`: tables exist, and their format.
-//! - `.condemned`: the next open must rebuild the tables, and the reason.
+//! - `.condemned`: the next open must rebuild the tables, and the reason. Only earlier releases write this file.
 //! - `.rebuilt`: the tables were rebuilt, and the caller has not acknowledged it. So a crash in between cannot make lost
 //!   keys look absent.
 //! - `.damaged-1`, `.damaged-2`: damaged tables, the newest first.
@@ -25,7 +25,7 @@ use super::guard::{Flaw, list_tables, open_table};
 use super::list_copies::{self, Loaded};
 use super::marker::{self, FORMAT, Marker};
 use super::pinned::BlockReader;
-use super::{OpenReport, TablesError, TablesOptions, migration};
+use super::{OpenReport, TablesError, TablesOptions, migration, suspects};
 use crate::disk::remove_directory;
 use crate::file_operations::{FileOperations, FileSystem};
 
@@ -252,7 +252,7 @@ fn finish_open(
     for entry in fs::read_dir(&paths.directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with(".tmp") || name.ends_with(".new") {
+        if (name.starts_with(".tmp") && name != suspects::NOTE_FILE) || name.ends_with(".new") {
             operations.remove_file(&entry.path())?;
         }
     }

@@ -71,3 +71,109 @@ fn a_key_with_a_damaged_value_is_unreadable_until_its_rebuild_and_then_a_snapsho
         assert!(frozen.value(&key(number), &version).unwrap() == Some(value.bytes));
     }
 }
+
+/// Flushes four large values, and returns the path of their blob file.
+fn blob_file(node: &mut Node) -> PathBuf {
+    write(node, 0..4, false);
+    let (_, held) = freeze(node);
+    let mut paths = held.tables.iter().map(|file| held.directory.join(&file.name));
+    paths.find(|path| fs::metadata(path).unwrap().len() == 2 << 20).unwrap()
+}
+
+/// Flips a bit in a file, and has the tables find that as after a failed upload.
+fn spoil(node: &Node, path: &Path, at: usize) {
+    let mut bytes = fs::read(path).unwrap();
+    let checksum = xxh3_128(&bytes);
+    bytes[at] ^= 1;
+    fs::write(path, bytes).unwrap();
+    node.tables.doubt_files(|it| it == checksum);
+    node.tables.verify_doubted().unwrap();
+}
+
+fn lacking(node: &mut Node) -> Vec<StoredKey> {
+    let (_, held) = freeze(node);
+    Vec::from_iter(node.tables.gaps(&held).unwrap().keys)
+}
+
+#[test]
+fn files_lack_an_emptied_value_until_its_rebuild_also_after_a_restart_or_an_upgrade() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open(directory.path());
+    let blob = blob_file(&mut node);
+    assert!(!node.tables.inspect_next().unwrap(), "healthy tables read nothing");
+    spoil(&node, &blob, 7);
+    assert!(node.tables.gaps(&node.tables.hold()).unwrap().damaged[0].contains(key(0).bytes()));
+    node.opened.maintainer.compact().unwrap();
+    for is_upgrade in [false, true] {
+        drop(node);
+        if is_upgrade {
+            fs::remove_file(directory.path().join("tables/.tmp-suspects")).unwrap();
+        }
+        node = open(directory.path());
+        assert_eq!(lacking(&mut node), [key(0)]);
+        assert_eq!(node.tables.keys_to_rebuild(9), [key(0)]);
+    }
+    let (_, earlier) = freeze(&mut node);
+    write(&mut node, 0..1, true);
+    assert_eq!(node.tables.keys_to_rebuild(9), []);
+    assert_eq!(lacking(&mut node), []);
+    assert_eq!(node.tables.gaps(&earlier).unwrap().keys, [key(0)].into());
+}
+
+#[test]
+fn files_lack_a_value_that_was_cut_out_without_its_set_also_after_a_compaction() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open(directory.path());
+    let values = vec![large(0).1];
+    let (placement, policy) = (Placement::new(3), ConflictPolicy::Latest);
+    let early = Mutation { key: key(0), placement, policy, change: Change::KeepValues, values };
+    node.opened.writer.prepare(early.clone());
+    let (_, held) = freeze(&mut node);
+    let change = Change::Merge { set: SiblingSet::of(large(0).0), rebuild: false, authority: None };
+    node.opened.writer.prepare(Mutation { change, values: Vec::new(), ..early });
+    assert_eq!(lacking(&mut node), []);
+    assert!(!node.tables.inspect_next().unwrap());
+    // A new process has no block in its cache.
+    drop(node);
+    let mut node = open(directory.path());
+    spoil(&node, &held.directory.join(&held.tables[0].name), 100);
+    node.tables.prepare_repair().unwrap().unwrap().commit().unwrap();
+    node.tables.begin_reclaim(quoit_storage::file_list::FamilyId::Shared);
+    node.opened.maintainer.compact().unwrap();
+    assert_eq!(node.tables.hold().tables.len(), 1);
+    assert_eq!(lacking(&mut node), [key(0)]);
+}
+
+#[test]
+fn files_lack_a_key_whose_record_in_the_log_was_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open(directory.path());
+    assert!(!node.tables.inspect_next().unwrap());
+    write(&mut node, 7..8, false);
+    write(&mut node, 8..9, false);
+    drop(node);
+    for path in fs::read_dir(directory.path().join("log")).unwrap().map(|it| it.unwrap().path()) {
+        let mut bytes = fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(64).position(|it| it == [7; 64]) {
+            bytes[at + 32] ^= 1;
+            fs::write(path, bytes).unwrap();
+        }
+    }
+    assert_eq!(lacking(&mut open(directory.path())), [key(7)]);
+}
+
+#[test]
+fn an_error_that_says_nothing_about_the_data_is_no_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open(directory.path());
+    let (blob, aside) = (blob_file(&mut node), directory.path().join("aside"));
+    // A link to itself cannot be opened, like any file while descriptors are lacking.
+    fs::rename(&blob, &aside).unwrap();
+    std::os::unix::fs::symlink(&blob, &blob).unwrap();
+    let reader = &node.opened.reader;
+    assert_eq!(reader.read_with_values(&key(0)).found, Found::Unreadable);
+    assert!(scrub(&node, usize::MAX).is_disturbed);
+    assert!(reader.figures().damage.is_none() && !node.tables.knows_damage());
+    fs::rename(&aside, &blob).unwrap();
+    assert_eq!(scrub(&node, usize::MAX).damaged, []);
+}

@@ -247,9 +247,9 @@ fn damage_in_any_file_never_causes_a_wrong_or_absent_value_and_a_damaged_blob_fi
         if *name == blob {
             assert_eq!(damaged.len(), lost);
             tables.scan(b"", None, &mut |entry| entry.unwrap().1.is_empty());
-            assert!(!tables.take_blob_repair());
+            assert!(tables.knows_damage());
             drain(&tables);
-            assert!(tables.take_blob_repair() && !directory.path().join(name).exists());
+            assert!(!tables.knows_damage() && !directory.path().join(name).exists());
             assert_has(&tables, intact);
             assert!(damaged.iter().all(|it| tables.get(&key(*it)).unwrap() == Some(Bytes::new())));
         }

@@ -321,7 +321,7 @@ fn condemned_tables_are_rebuilt_once_at_the_next_open() {
     let (tables, _) = open(directory.path());
     put(&tables, "a", "1", 1);
     flush_all(&tables);
-    tables.condemn("a test says so").unwrap();
+    fs::write(tables.paths.condemned(), "a test says so").unwrap();
     drop(tables);
     let (tables, report) = open(directory.path());
     let aside = directory.path().join("tables.damaged-1");

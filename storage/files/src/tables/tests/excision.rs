@@ -273,3 +273,102 @@ fn a_snapshot_of_rewritten_tables_has_the_right_checksums() {
     drop(tables);
     check(&open(directory.path()).0);
 }
+
+/// Verifies the doubted files, and repairs them. Returns the lost ranges.
+fn repair_doubted(tables: &Tables) -> Vec<std::ops::Range<Bytes>> {
+    while tables.has_doubts() {
+        tables.verify_doubted().unwrap();
+    }
+    let excision = tables.prepare_repair().unwrap().expect("damage was found");
+    let lost = excision.lost().to_vec();
+    assert_eq!(tables.reported_damage().as_ref(), Some(&lost));
+    excision.commit().unwrap();
+    assert!(!tables.knows_damage());
+    lost
+}
+
+#[test]
+fn damage_anywhere_in_an_open_file_is_repaired_and_costs_only_the_reported_keys() {
+    /// Changes the bytes of a file, and returns whether that may lose keys.
+    type Spoil = fn(&mut Vec<u8>) -> bool;
+    fn flip(bytes: &mut [u8], from_end: usize) -> bool {
+        bytes[bytes.len() - from_end] ^= 1;
+        false
+    }
+    let spoils: [Spoil; 6] = [
+        |bytes| flip(bytes, 1),
+        |bytes| flip(bytes, 100),
+        |bytes| flip(bytes, 500),
+        |bytes| {
+            bytes[9_000] ^= 1;
+            !flip(bytes, 500)
+        },
+        |bytes| {
+            bytes.truncate(bytes.len() / 2);
+            true
+        },
+        |bytes| {
+            bytes.clear();
+            true
+        },
+    ];
+    for (case, spoil) in spoils.into_iter().enumerate() {
+        let directory = tempfile::tempdir().unwrap();
+        let (tables, expected) = idle_sample(directory.path());
+        let mut bytes = fs::read(tables.paths.table(2)).unwrap();
+        let may_lose = spoil(&mut bytes);
+        fs::write(tables.paths.table(2), &bytes).unwrap();
+        tables.doubt_files(|_| true);
+        let lost = repair_doubted(&tables);
+        assert!(may_lose || lost.is_empty(), "case {case}: {lost:?}");
+        drop(tables);
+        let (tables, report) = open(directory.path());
+        assert_eq!(report, OpenReport::Opened, "case {case}");
+        let mut numbers = tables.views.files().list.checksums().into_keys();
+        assert!(numbers.all(|it| !tables.differs_from_list(it).unwrap()), "case {case}");
+        let kept = expected.iter().filter(|(key, _)| !lost.iter().any(|it| it.contains(*key)));
+        assert!(bytes.is_empty() || kept.clone().count() * 3 > expected.len(), "case {case}");
+        for (key, value) in kept {
+            assert_eq!(tables.get(key).unwrap().as_ref(), Some(value), "case {case}: {key:?}");
+        }
+    }
+}
+
+#[test]
+fn a_compaction_goes_on_after_the_loss_of_a_whole_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = sample(directory.path(), Compression::Lz4);
+    fs::remove_file(tables.paths.table(GROUP - 1)).unwrap();
+    assert!(matches!(tables.compact(), Err(EngineError::Damaged(_))));
+    tables.prepare_excision().unwrap().unwrap().commit().unwrap();
+    compact_all(&tables);
+    assert_eq!(read_all(&tables).len() as u64, KEYS);
+}
+
+#[test]
+fn a_reclaim_and_a_snapshot_have_the_damage_repaired_that_they_meet() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = idle_sample(directory.path());
+    damage(&tables.paths.table(1), 100, u64::MAX >> 1);
+    tables.begin_reclaim(FamilyId::Shared);
+    tables.compact().unwrap_err();
+    assert_eq!(repair_doubted(&tables).len(), 1);
+    while tables.inspect_next().unwrap() {}
+    fs::remove_file(tables.paths.table(2)).unwrap();
+    tables.gaps(&tables.hold()).unwrap();
+    repair_doubted(&tables);
+}
+
+#[test]
+fn damaged_blocks_that_the_cache_still_has_are_not_lost() {
+    let directory = tempfile::tempdir().unwrap();
+    let options = TablesOptions { block_cache_bytes: 64 << 20, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    fill(&tables, 1);
+    let before = read_all(&tables);
+    damage(&tables.paths.table(1), 9_000, 50_000);
+    tables.doubt_files(|_| true);
+    assert_eq!(repair_doubted(&tables), []);
+    drop(tables);
+    assert!(read_all(&open(directory.path()).0) == before);
+}

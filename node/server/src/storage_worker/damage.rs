@@ -1,0 +1,200 @@
+//! The repair of damaged files, between the compactions of one thread. All reports end here, whoever has met the damage.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use quoit_storage::engine::EngineError;
+use quoit_storage::layout::StoredKey;
+use quoit_storage::store::is_held_by_others;
+use quoit_storage_files::tables::Excision;
+
+use super::freezer::{FreezeError, Freezer};
+use super::removal::Removal;
+use crate::log_target;
+
+/// Shortest and longest pause between two searches for damage that reads have met. A search reads whole files. The pause
+/// doubles after each search that finds nothing to repair.
+const SEARCH_PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+/// Pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How often the core is told the keys that still need a rebuild.
+const KEYS_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of keys that the core is told at a time.
+const KEYS_MAX: usize = 65_536;
+
+/// What the event loop learns of the repair, without a wait for the disk.
+#[derive(Default)]
+pub(crate) struct Findings {
+    keys: Mutex<Vec<StoredKey>>,
+    has_damage: AtomicBool,
+    needs_restart: AtomicBool,
+}
+
+/// The state of the repair of one store.
+pub(super) struct DamageRepair {
+    freezer: Freezer,
+    removal: Arc<Removal>,
+    findings: Arc<Findings>,
+    /// Earliest time of the next search.
+    search_at: Instant,
+    /// Pause after the next search that finds nothing to repair.
+    search_pause: Duration,
+    retry_at: Instant,
+    keys_at: Instant,
+}
+
+/// Why damage was not repaired. Try again later.
+#[derive(Debug, thiserror::Error)]
+enum RepairError {
+    #[error(transparent)]
+    Tables(#[from] EngineError),
+    #[error(transparent)]
+    Store(#[from] FreezeError),
+}
+
+impl Findings {
+    /// Takes the keys that need a rebuild.
+    pub(crate) fn take_keys(&self) -> Vec<StoredKey> {
+        std::mem::take(&mut self.keys.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Whether damaged files wait for their repair.
+    pub(crate) fn has_damage(&self) -> bool {
+        self.has_damage.load(Ordering::Acquire)
+    }
+
+    /// Whether data for other nodes was cut out. Only a start counts the rest, and restores its hints.
+    pub(crate) fn needs_restart(&self) -> bool {
+        self.needs_restart.load(Ordering::Acquire)
+    }
+}
+
+impl DamageRepair {
+    pub(super) fn new(freezer: Freezer, removal: Arc<Removal>, findings: Arc<Findings>) -> Self {
+        let now = Instant::now();
+        let search_pause = SEARCH_PAUSE.0;
+        Self {
+            freezer,
+            removal,
+            findings,
+            search_at: now,
+            search_pause,
+            retry_at: now,
+            keys_at: now,
+        }
+    }
+
+    /// Removes the damage that has stopped a compaction, and returns whether it has. Writers wait, so the core is not asked.
+    pub(super) fn unblock_compactions(&self) -> bool {
+        let prepared = self.freezer.tables().prepare_excision().map_err(RepairError::from);
+        let removed = prepared.and_then(|it| it.map(|it| self.cut_out(it)).transpose());
+        matches!(removed.inspect_err(warn), Ok(Some(())))
+    }
+
+    /// Takes the steps that are due. Each reads a few files at most.
+    pub(super) fn advance(&mut self) {
+        if Instant::now() < self.retry_at {
+            return;
+        }
+        let verified = self.freezer.tables().verify_doubted().map_err(RepairError::from);
+        if self.freezer.tables().knows_damage() {
+            self.findings.has_damage.store(true, Ordering::Release);
+        }
+        // A step that fails holds up no other.
+        let steps = [verified, self.search(), self.repair_found(), self.inspect()];
+        for error in steps.into_iter().filter_map(Result::err) {
+            warn(&error);
+            self.retry_at = Instant::now() + RETRY_PAUSE;
+        }
+    }
+
+    fn search(&mut self) -> Result<(), RepairError> {
+        let tables = self.freezer.tables();
+        if !tables.has_reports() || Instant::now() < self.search_at {
+            return Ok(());
+        }
+        let known = tables.reported_damage();
+        let searched = tables.search_reported();
+        if tables.reported_damage() != known {
+            self.search_pause = SEARCH_PAUSE.0;
+        }
+        self.search_at = Instant::now() + self.search_pause;
+        self.search_pause = (self.search_pause * 2).min(SEARCH_PAUSE.1);
+        Ok(searched?)
+    }
+
+    /// Repairs the damage that was found. Gives up data only if the core agrees.
+    fn repair_found(&mut self) -> Result<(), RepairError> {
+        let tables = self.freezer.tables();
+        let Some(lost) = tables.reported_damage() else {
+            self.removal.withdraw();
+            return Ok(());
+        };
+        if !lost.is_empty() && !self.removal.is_agreed(&lost) {
+            return Ok(());
+        }
+        // If the damage has changed since the search, the next round asks the core again.
+        if let Some(excision) = tables.prepare_repair()?.filter(|it| it.lost() == lost) {
+            self.cut_out(excision)?;
+            // The search that shows the remaining reports to be outdated.
+            (self.search_at, self.search_pause) = (Instant::now(), SEARCH_PAUSE.0);
+        }
+        Ok(())
+    }
+
+    /// Looks for keys that have lost data, and ends the reports of damage once nothing is left to look for.
+    fn inspect(&mut self) -> Result<(), RepairError> {
+        let tables = self.freezer.tables();
+        let knows_damage = tables.knows_damage();
+        if !knows_damage {
+            self.freezer.maintainer().forget_damage();
+        }
+        let inspected = tables.inspect_next();
+        let has_inspected = matches!(inspected, Ok(true));
+        if has_inspected || self.keys_at <= Instant::now() {
+            let keys = tables.keys_to_rebuild(KEYS_MAX);
+            *self.findings.keys.lock().unwrap_or_else(PoisonError::into_inner) = keys;
+            self.keys_at = Instant::now() + KEYS_INTERVAL;
+        }
+        if !knows_damage && !has_inspected {
+            self.findings.has_damage.store(false, Ordering::Release);
+        }
+        Ok(inspected.map(drop)?)
+    }
+
+    fn cut_out(&self, excision: Excision<'_>) -> Result<(), RepairError> {
+        let lost = excision.lost().to_vec();
+        if lost.is_empty() {
+            excision.commit().map_err(|error| EngineError::Io(error.to_string()))?;
+            tracing::warn!(
+                target: log_target::STORAGE_WORKER_MAINTENANCE,
+                "repaired damaged table files; no data was lost"
+            );
+            return Ok(());
+        }
+        self.freezer
+            .remove_ranges(&lost, || excision.commit().map_err(|error| error.to_string()))?;
+        tracing::error!(
+            target: log_target::STORAGE_WORKER_MAINTENANCE,
+            blocks = lost.len(),
+            "removed damaged blocks from the tables: the other replicas refill their contents; tables with N = 1 refuse the \
+             keys that may have been there until `quoit repair accept-loss`"
+        );
+        if !is_held_by_others(&lost) {
+            tracing::error!(
+                target: log_target::STORAGE_WORKER_MAINTENANCE,
+                "the blocks may have had hints or writes for other nodes; the node starts again by itself"
+            );
+            self.findings.needs_restart.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+}
+
+fn warn(error: &RepairError) {
+    tracing::warn!(
+        target: log_target::STORAGE_WORKER_MAINTENANCE,
+        %error, "cannot verify or repair a part of the tables; trying again later"
+    );
+}
