@@ -210,6 +210,7 @@ impl DiskService {
                 *lock(&self.balance) = Balance::Copying { copied_bytes, total_bytes };
                 // The files are not held, because the copy may take hours. A compaction may have deleted this one.
                 next.copy_ahead(&file, bytes)
+                    .inspect_err(|_| self.snapshots.report_unreadable(&file))
                     .or_else(|error| if file.exists() { Err(error) } else { Ok(()) })?;
                 copied_bytes += bytes;
             }
