@@ -276,6 +276,7 @@ async fn run_node(
         shards::ports_of_members(&config, stores[0].recovered.record.record.as_ref(), place);
     let ports = first.open_further(&config, (place.listen, count), &tls, &reserved)?;
     let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
+    let tables = stores.iter().map(|store| Arc::downgrade(&store.tables)).collect();
     let start = |store| Worker::start(&config, &identity, store, (&clock, &metrics));
     let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();
     let mut workers = workers.map_err(ServeError::System)?;
@@ -294,7 +295,8 @@ async fn run_node(
     let (own, all) = ((config.node.id, identity.boot_count), running_directories.clone());
     let further = transports.iter().skip(1).flat_map(|it| it.local_address()).map(|it| it.port());
     let taken = Ports { listen: place.listen, own: further.collect(), reserved };
-    let split = SplitCheck { source: options.source.clone(), config: config.clone(), ports: taken };
+    let split =
+        SplitCheck { source: options.source.clone(), config: config.clone(), ports: taken, tables };
     let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone(), split);
     let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
     tokio::spawn(disk_service.clone().answer_all(questions, answered));

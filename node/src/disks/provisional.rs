@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quoit_storage_files::disk::FileDisk;
@@ -14,6 +15,14 @@ use crate::shard_folders::sync;
 
 /// Name of the mark. A directory that has only files with a leading dot counts as empty.
 pub(crate) const MARK_FILE: &str = ".provisional";
+
+/// Whether empty directories look like mount points without their disks: one is missing, or all are on one file system.
+pub(super) fn may_be_unmounted(tops: &[PathBuf]) -> bool {
+    let devices = Vec::from_iter(tops.iter().flat_map(fs::metadata).map(|it| it.dev()));
+    // An earlier start has left the locks, and its marks. If these are gone, an operator has deleted them.
+    let were_used = tops.iter().all(|top| top.join("LOCK").exists());
+    devices.len() < tops.len() || (!were_used && devices.windows(2).all(|pair| pair[0] == pair[1]))
+}
 
 /// Creates a directory with the mark.
 pub(super) fn mark(top: &Path) -> io::Result<()> {

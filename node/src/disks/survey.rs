@@ -70,7 +70,7 @@ impl DataDirectories {
                 return Err(DisksError::NotEmpty { path: path.clone(), example }.into());
             }
         }
-        if paths.len() > 1 && is_empty && !paths.iter().all(|path| path.exists()) {
+        if paths.len() > 1 && is_empty && provisional::may_be_unmounted(paths) {
             paths.iter().try_for_each(|path| provisional::mark(path).map_err(failed_in(path)))?;
         }
         let all = paths.iter().map(|path| Directory::new(path)).collect::<Result<Vec<_>, _>>()?;

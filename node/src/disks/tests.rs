@@ -194,11 +194,11 @@ fn what_a_start_without_any_disk_has_created_is_not_mixed_with_the_disks() {
 }
 
 #[test]
-fn only_several_directories_without_data_that_a_start_has_to_create_are_provisional() {
+fn several_directories_without_data_are_provisional_until_an_operator_deletes_the_marks() {
     let host = Host::new();
     ["c", "d", "e"].iter().for_each(|name| make_folder(&host.path(name)).expect("ours"));
     for (names, is_marked) in
-        [("a b", false), ("c d", false), ("e f", true), ("g h", true), ("i", false)]
+        [("a b", false), ("c d", true), ("e f", true), ("g h", true), ("i", false)]
     {
         drop(host.survey(names).expect("they can be used"));
         assert!(
@@ -206,4 +206,7 @@ fn only_several_directories_without_data_that_a_start_has_to_create_are_provisio
             "{names}"
         );
     }
+    provisional::unmark(&[host.path("c"), host.path("d")]).expect("ours");
+    drop(host.survey("c d").expect("they can be used"));
+    assert!(!provisional::is_marked(&host.path("c")));
 }

@@ -1,5 +1,7 @@
 //! Keeps a known member whose disks are not mounted from being refilled below their mount points (see [`provisional`]).
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,6 +68,12 @@ pub(super) async fn wait(
 
 /// Leaves a directory empty, so that the node can also start with only some of its disks.
 fn take_back(top: &Path) -> Result<(), ServeError> {
+    // The real disk may be mounted at any moment. A path through an open descriptor stays in the directory that has the mark.
+    let directory = File::open(top).map_err(failed_in(top))?;
+    let top = &PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
+    if !is_marked(top) {
+        return Ok(());
+    }
     empty_directory(top)?;
     let copies = ["a", "b"].map(|copy| top.join(DISKS_FILE).with_extension(copy));
     copies

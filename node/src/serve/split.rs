@@ -5,12 +5,14 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Weak;
 use std::time::SystemTime;
 
 use quoit_core::record::RECORD_FILE;
 use quoit_ring::{ShardCount, ShardId, VnodeCount, bytes_text, with_sources};
 use quoit_server::directories::{Directories, Directory};
 use quoit_storage::store;
+use quoit_storage_files::tables::Tables;
 
 use super::data::{open_tables, store_options};
 use super::shards::port_of;
@@ -21,17 +23,14 @@ use crate::disks::DataDirectories;
 use crate::shard_folders::copying::copy_bytes;
 use crate::shard_folders::folder_of;
 
-/// One part of this many of a file system must stay free, so that the new shards can rewrite the files that they share.
-const REWRITE_DIVISOR: u64 = 16;
-/// Upper limit of this space.
-const REWRITE_BYTES_MAX: u64 = 1 << 30;
-
 /// Checks whether a running node could start with more shards.
 pub(super) struct SplitCheck {
     pub(super) source: Source,
     /// The configuration with which the node has started.
     pub(super) config: Config,
     pub(super) ports: Ports,
+    /// The tables of each shard, which know the reserve of their file system.
+    pub(super) tables: Vec<Weak<Tables>>,
 }
 
 /// The UDP ports that a node knows to be taken on its host.
@@ -51,9 +50,12 @@ impl SplitCheck {
             .next_config()
             .map_err(|reason| format!("the node would not start again: {reason}"))?;
         let options = store_options(&config, config.cluster.vnodes, count);
-        // A segment of the log, and one flush with its index. The spare segments get the space of the former logs.
-        let shard_bytes = options.segment_bytes + options.memory_bytes_max * 5 / 4;
-        let mut shortages = space_shortages(directories.all(), count, shard_bytes)
+        // The spare segments get the space of the former logs, and the reserve has that of the flushes.
+        let shard_bytes = options.segment_bytes;
+        let reserve_of = |shard: &ShardId| {
+            Some(self.tables[shard.index()].upgrade()?.last_balance()?.reserve_bytes)
+        };
+        let mut shortages = space_shortages(directories.all(), count, shard_bytes, reserve_of)
             .map_err(|error| format!("the data directories cannot be measured: {error}"))?;
         shortages.extend(Descriptors::of_process().shortage(count));
         shortages.extend(self.ports.shortage(count, config.node.shard_port));
@@ -90,14 +92,17 @@ impl Ports {
 }
 
 /// Names the file systems that lack the space for `count` shards. Each needs `shard_bytes` beside the copies of its parent's files.
+/// The reserve must stay free, because the new shards free no shared file before all of them have rewritten their parts.
 fn space_shortages(
     directories: &[Directory],
     count: ShardCount,
     shard_bytes: u64,
+    reserve_of: impl Fn(&ShardId) -> Option<u64>,
 ) -> io::Result<Vec<String>> {
     let mut file_systems = BTreeMap::new();
     // A directory that does not work splits when it is back.
-    for directory in directories.iter().filter(|it| it.trouble().is_none()) {
+    for directory in directories.iter().filter(|it| it.trouble().is_none() && !it.shards.is_empty())
+    {
         let top = &directory.path;
         let (_, needed) = file_systems.entry(top.metadata()?.dev()).or_insert((directory, 0));
         for parent in &directory.shards {
@@ -107,9 +112,8 @@ fn space_shortages(
     }
     let shortage = |(directory, needed): (&Directory, u64)| {
         directory.measure();
-        let space = directory.space()?;
-        let free = space.free_bytes;
-        let needed = needed + (space.size_bytes / REWRITE_DIVISOR).min(REWRITE_BYTES_MAX);
+        let free = directory.space()?.free_bytes;
+        let needed = needed + directory.shards.iter().filter_map(&reserve_of).max().unwrap_or(0);
         (free < needed).then(|| {
             format!(
                 "{} has {} free, and the split needs {}: free some space",
@@ -185,13 +189,12 @@ mod tests {
         let top = tempfile::tempdir().expect("a temporary directory");
         let directory = |shard| Directory::new(top.path().to_owned(), vec![shard], None);
         let directories = Vec::from_iter(ShardCount::at_most(2).all().map(directory));
-        let shortages =
-            |bytes| space_shortages(&directories, ShardCount::at_most(8), bytes).expect("ours");
+        let shortages = |bytes| {
+            space_shortages(&directories, ShardCount::at_most(8), bytes, |_| Some(bytes))
+                .expect("ours")
+        };
         assert!(shortages(1).is_empty());
         let [shortage] = &shortages(1 << 50)[..] else { panic!("one file system") };
-        assert!(
-            shortage.contains(&format!("needs {}", bytes_text((8 << 50) + REWRITE_BYTES_MAX))),
-            "{shortage}"
-        );
+        assert!(shortage.contains(&format!("needs {}", bytes_text(9 << 50))), "{shortage}");
     }
 }
