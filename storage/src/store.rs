@@ -10,11 +10,11 @@
 //! | a write | `prepare` (merges it), `writer` (commits it), `maintainer` (flushes it) |
 //! | a read | `reader`, then `trust` for the commits that overlap it |
 //! | a start | `open`, then `replay` for the log, and `runs` for power failures |
-//! | a full disk | `log_space` |
+//! | a full disk | `room`, then `log_space` |
 //! | `register` tables | `registers`, then `promises` |
 //! | damaged and lost data | `vnodes`, then `loss` |
 //! | repair between replicas | `compare` (anti-entropy), `hints`, `scrub` |
-//! | garbage collection | `collect` |
+//! | garbage collection | `collect`; `shedding` for the bytes of expired values |
 //! | dropped tables, virtual nodes that were handed over | `cleanup`, then `masks` and `separation` |
 //! | a change of a table's N | `labels` |
 //! | data that a fallback keeps | `stand_ins` |
@@ -72,6 +72,7 @@ mod runs;
 mod scan;
 mod scrub;
 mod separation;
+mod shedding;
 mod skipping;
 mod stand_in_data;
 mod stand_ins;
@@ -119,6 +120,7 @@ pub use rows::RowSearch;
 pub use runs::BootId;
 pub use runs::RUN_FILE;
 pub use scrub::{ScrubStep, Scrubbed};
+pub use shedding::{Expired, Shedding};
 pub use stand_ins::FallbackWrite;
 pub use writer::{CommitError, Durability, Writer};
 

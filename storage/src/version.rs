@@ -223,9 +223,9 @@ impl Version {
         }
         let written = self.dot.time;
         let (last, lives_ms) = match (&self.content, self.expires) {
-            (Content::Tombstone, _) => (written, 0),
+            (Content::Tombstone, None) => (written, 0),
             (Content::Value { .. } | Content::OutOfLine { .. }, None) => return None,
-            (Content::Value { .. } | Content::OutOfLine { .. }, Some(expires)) => {
+            (_, Some(expires)) => {
                 (written.max(expires), expires.wall().0.saturating_sub(written.wall().0))
             }
         };
@@ -402,7 +402,9 @@ impl SiblingSet {
             (Some(own), Some(theirs)) if theirs.dot > own.dot => Some(theirs),
             (own, theirs) => own.or(theirs),
         };
-        greater.map_or_else(Self::default, |version| Self::of(version.clone()))
+        greater
+            .map_or_else(Self::default, |version| Self::of(version.clone()))
+            .with_traces_of(other)
     }
 
     fn merge_siblings(&self, other: &Self) -> Self {
@@ -421,7 +423,7 @@ impl SiblingSet {
         versions.sort_by_key(|version| version.dot);
         let mut vector = self.vector.clone();
         vector.join(&other.vector);
-        Self { vector, versions }
+        Self { vector, versions }.with_traces_of(other)
     }
 
     /// The set after a coordinated write. In a `siblings` table the new pair replaces the pairs that `context`
@@ -464,6 +466,7 @@ mod extension;
 mod floor;
 mod intent;
 mod register;
+mod trace;
 
 pub use extension::{EventCause, EventId, Extension, IndexRow, OldValue, OutboxEvent, Stamp};
 pub use floor::may_be_floor;

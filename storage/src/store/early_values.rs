@@ -27,6 +27,9 @@ impl Writer {
         }
         for OutOfLineValue { dot, bytes } in values {
             let at = key.value_key(dot);
+            if held.set.versions().iter().any(|it| it.dot == dot && it.is_trace()) {
+                continue;
+            }
             let mut held_versions = held.set.versions().iter().filter(|it| it.dot == dot);
             if held_versions.any(|version| !version.is_value(&bytes, key.token())) {
                 return MutationOutcome::Corrupt;

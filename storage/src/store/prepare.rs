@@ -232,6 +232,8 @@ impl Writer {
             || held.is_incomplete && new_state.completes
             || !held.set.has_same_pairs(&new_state.set)
             || !held.seen(floor).covers(new_state.set.vector())
+            // The trace of an expired value has come.
+            || new_state.set.value_bytes() < held.set.value_bytes()
             || new_state.flag != held.flag
             || !new_state.new_values.is_empty();
         if changes {
@@ -491,7 +493,7 @@ impl Writer {
         });
         // In a head all values look out-of-line, but a key with real out-of-line values has no head.
         let old_values = before.set.out_of_line().filter(|_| !before.is_head);
-        for version in old_values.filter(|version| !set.holds(version.dot)) {
+        for version in old_values.filter(|old| set.out_of_line().all(|kept| kept.dot != old.dot)) {
             self.put_value(key.value_key(version.dot), placement, None);
         }
         outdated.into_iter().for_each(|at| self.put_value(at, Placement::NONE, None));

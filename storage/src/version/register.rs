@@ -165,7 +165,7 @@ impl SiblingSet {
         let (own, theirs) = (stays(self, other, known_there), stays(other, self, known_here));
         match (own, theirs) {
             (true, true) if other.ballot() > self.ballot() => other.clone(),
-            (true, _) => self.clone(),
+            (true, _) => self.clone().with_traces_of(other),
             (false, true) => other.clone(),
             (false, false) => Self::default(),
         }

@@ -1,6 +1,7 @@
 //! What the core tells about itself: its record, its counters, and why it does not serve fully.
 
-use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
+use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, NodeId, WallTime};
+use quoit_storage::store::Expired;
 
 use super::NodeCore;
 use crate::event::ConnectionId;
@@ -17,6 +18,10 @@ const READY_ALONE_AFTER_MS: u64 = 30_000;
 /// How long after its start a node waits for connections to other datacenters. After that, a majority of its own is
 /// enough: it serves local levels.
 const READY_NEAR_AFTER_MS: u64 = 10_000;
+/// The first version of the peer protocol whose nodes know the traces of expired values.
+const TRACES_SINCE: u16 = 8;
+/// How long a value keeps its bytes after it has expired on all clocks, in milliseconds. Reads under way may still fetch them.
+const SHEDDING_BEHIND_MS: u64 = 5_000;
 
 impl NodeCore {
     /// The cluster record in force; `None` until the first one is decided.
@@ -36,6 +41,31 @@ impl NodeCore {
         let record = self.record().filter(|record| record.is_separate());
         let owners = record.and_then(|record| record.owners.iter().map(Vec::len).max());
         owners.unwrap_or(0)
+    }
+
+    /// The values whose bytes the store may drop ([`quoit_storage::store::Writer::continue_shedding`]); `None` while a member
+    /// is away. As for a floor, every member must have passed the time on its own clock, and must have known no later rules by then.
+    pub fn expired(&self, now: Now) -> Option<Expired> {
+        let record = self.record().filter(|_| self.cluster.clocks.problem.is_none())?;
+        let liveness = &self.cluster.liveness;
+        let mut behind_ms = 0;
+        for node in record.members.iter().map(|it| it.id).filter(|it| *it != self.cluster.own()) {
+            let agreed_at =
+                liveness.agreed_at(node).filter(|_| liveness.speaks(node, TRACES_SINCE))?;
+            let slower_ms = liveness.offset_ms(node, now).min(0).unsigned_abs();
+            behind_ms = slower_ms.saturating_add(now.instant.ms_since(agreed_at)).max(behind_ms);
+        }
+        let agreed_ms = self.corrected_wall(now).min(now.wall).0.saturating_sub(behind_ms);
+        let until = HybridTime::at(WallTime(agreed_ms.saturating_sub(SHEDDING_BEHIND_MS)));
+        // Rounds need the expired values of tracked and of hidden `register` tables.
+        let tables = record.tables.iter().filter(|table| {
+            let is_plain = table.tracking.is_none() && table.owner.is_none();
+            (is_plain || table.options.policy != ConflictPolicy::Register)
+                && table.schema.as_ref().is_none_or(|schema| !schema.needs_expiry_pass())
+        });
+        let mut tables: Vec<_> = tables.map(|table| (table.id, table.placement())).collect();
+        tables.sort_unstable();
+        Some(Expired { until, tables })
     }
 
     /// The corrected clock: the median of the wall clocks of this node and its peers. Reads return no value that

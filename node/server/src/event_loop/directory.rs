@@ -24,8 +24,12 @@ impl EventLoop {
         }
     }
 
-    /// Tells the core about the free space. `table_bytes` is the size of this shard's table files.
+    /// Tells the store what it may drop and must take, and the core about the free space. `table_bytes` is the size of this shard's table files.
     pub(super) fn observe_space(&mut self, table_bytes: u64, now: Now) {
+        if let Some(expired) = self.core.expired(now).filter(|_| self.core.stop_reason().is_none())
+        {
+            self.storage.allow_shedding(expired);
+        }
         let freezer = self.storage.freezer();
         if let Some(record) = self.core.record() {
             freezer.tables().set_bookkeeping(disk_space::bookkeeping_tables(&record.tables));

@@ -10,10 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quoit_core::Spent;
 use quoit_storage::engine::{Pressure, Sequence};
-use quoit_storage::store::{CommitError, Durability, Writer};
+use quoit_storage::store::{CommitError, Durability, Expired, Shedding, Writer};
 use quoit_storage_files::tables::Tables;
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::StorageWorker;
 use super::polling::Polling;
 use super::requests::{
     Answered, Answers, Request, Requests, is_mutation, mutation_of, single_write_sent_at,
@@ -36,8 +37,12 @@ const FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(1);
 const TABLES_PATIENCE_MS: u64 = 1_000;
 /// How often the writer looks whether a table has become large, and after a failed commit how often it counts one.
 const SEPARATION_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a step of such a count while requests come, as a multiple of its duration.
-const SEPARATION_PAUSE_FACTOR: u32 = 9;
+/// The pause after a step of background work while requests come, as a multiple of its duration.
+const STEP_PAUSE_FACTOR: u32 = 9;
+/// How often the writer looks whether much has expired.
+const SHEDDING_INTERVAL: Duration = Duration::from_secs(3);
+/// Size of a table below which its expired values wait for the garbage collection.
+const SHEDDING_TABLE_BYTES_MIN: u64 = 1 << 20;
 
 /// What the writer's thread receives.
 pub(super) enum Work {
@@ -67,6 +72,8 @@ pub(super) enum WriterCommand {
     DistrustAndClose(KeyRanges, SequenceSender),
     /// The contents of these key ranges were removed: compute the digests anew and inform the core.
     ReportLoss(KeyRanges),
+    /// The bytes of these values may be dropped from now on.
+    Shed(Expired),
 }
 
 /// Tells the caller of a command which log record is the last one in the closed memory.
@@ -74,8 +81,18 @@ pub(super) type SequenceSender = SyncSender<Result<Sequence, CommitError>>;
 /// Ranges of keys in the tables.
 pub(super) type KeyRanges = Vec<Range<Bytes>>;
 
+impl StorageWorker {
+    /// Lets the writer drop the bytes of expired values, if that is worth its work. Call this about once a second.
+    pub(crate) fn allow_shedding(&self, expired: Expired) {
+        if let Some(sender) = &*lock_channel(&self.writes) {
+            // Cannot fail: the writer ends only after this sender was dropped.
+            let _ = sender.send(Work::Command(WriterCommand::Shed(expired)));
+        }
+    }
+}
+
 impl WriterCommand {
-    fn execute(self, writer: &mut Writer) {
+    fn execute(self, writer: &mut Writer, expired: &mut Expired) {
         let close = |writer: &mut Writer, closed: SequenceSender| {
             // Fails only if the caller is gone, and then nobody needs the answer.
             let _ = closed.send(writer.begin_freeze());
@@ -85,6 +102,13 @@ impl WriterCommand {
             Self::DistrustAndClose(lost, closed) => {
                 writer.distrust_ranges(&lost);
                 close(writer, closed);
+            }
+            Self::Shed(latest) => {
+                *expired = latest;
+                let held = writer.digests().tables();
+                expired.tables.retain(|(id, _)| {
+                    held.get(id).is_some_and(|it| it.bytes >= SHEDDING_TABLE_BYTES_MIN)
+                });
             }
             Self::ReportLoss(lost) => writer.report_loss(&lost),
         }
@@ -118,9 +142,12 @@ impl WriterThread {
     pub(super) fn run(mut self) {
         let mut interval_ends_at = Instant::now() + self.periodic_interval;
         let mut separate_at = Instant::now();
+        let mut shed_at = Instant::now();
+        let mut shedding = Shedding::default();
+        let mut expired = Expired::default();
         loop {
             let until = self.clock.instant_of(interval_ends_at);
-            let wakes_at = until.min(self.clock.instant_of(separate_at));
+            let wakes_at = until.min(self.clock.instant_of(separate_at.min(shed_at)));
             let (batch, bytes) = match self.polling.receive(&self.incoming, wakes_at) {
                 Ok(work) => self.gather(work),
                 Err(RecvTimeoutError::Timeout) => {
@@ -131,14 +158,19 @@ impl WriterThread {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             if self.clock.instant() >= self.clock.instant_of(separate_at) {
-                separate_at = self.continue_separating(!batch.is_empty());
+                separate_at =
+                    self.take_step(&batch, SEPARATION_INTERVAL, Writer::continue_separating);
+            }
+            if self.clock.instant() >= self.clock.instant_of(shed_at) {
+                let step = |writer: &mut Writer| writer.continue_shedding(&mut shedding, &expired);
+                shed_at = self.take_step(&batch, SHEDDING_INTERVAL, step);
             }
             if !batch.is_empty() || self.writer.has_prepared() {
                 self.commit_batch(batch, bytes);
             }
             // After the commit, so that a snapshot includes everything that was submitted before it.
             for command in std::mem::take(&mut self.commands) {
-                command.execute(&mut self.writer);
+                command.execute(&mut self.writer, &mut expired);
             }
             if self.clock.instant() >= until {
                 interval_ends_at = Instant::now() + self.periodic_interval;
@@ -155,15 +187,20 @@ impl WriterThread {
         }
     }
 
-    /// Adds a step of the separation of large tables to the next commit, if one is due. Returns when to call again.
-    fn continue_separating(&mut self, has_requests: bool) -> Instant {
+    /// Adds a step of background work to the next commit. `step` returns whether work is left. Returns when to call again.
+    fn take_step(
+        &mut self,
+        batch: &Requests,
+        interval: Duration,
+        step: impl FnOnce(&mut Writer) -> bool,
+    ) -> Instant {
         let began = Instant::now();
-        let pause = match self.writer.continue_separating()
+        let pause = match step(&mut self.writer)
             && self.failure_logged.is_none_or(|at| at.elapsed() > FAILURE_LOG_INTERVAL)
         {
-            true if has_requests => began.elapsed() * SEPARATION_PAUSE_FACTOR,
+            true if !batch.is_empty() => began.elapsed() * STEP_PAUSE_FACTOR,
             true => began.elapsed(),
-            false => SEPARATION_INTERVAL,
+            false => interval,
         };
         Instant::now() + pause
     }

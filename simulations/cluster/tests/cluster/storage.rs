@@ -8,7 +8,7 @@ use quoit_ring::ConflictPolicy;
 use quoit_storage::store::Change;
 use quoit_storage::version::Actor;
 
-use crate::world::{World, named, node, options, put};
+use crate::world::{Put, World, named, node, options, put};
 
 #[test]
 fn a_full_disk_stops_a_coordinator_until_there_is_space() {
@@ -167,4 +167,33 @@ fn a_process_that_was_paused_does_not_blame_its_disk() {
         assert_eq!(world.core(node(1)).hanging_disk(), None);
         world.time_us() >= end_us
     });
+}
+
+#[test]
+fn reads_and_scans_agree_while_only_one_replica_has_shed_an_expired_value() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let (mut world, table) = World::with_table(1, 3, options(policy));
+        for number in 0..6 {
+            let large = Put { ttl_ms: Some(1_000), ..put(named(number), &"x".repeat(70_000)) };
+            world.put(node(1), table, large).expect("all nodes run");
+        }
+        let held_bytes = |world: &mut World| {
+            world.shed(node(1));
+            world.sets(node(1), table).iter().map(|(_, set)| set.value_bytes()).sum::<usize>()
+        };
+        world.isolate(node(3));
+        world.run_ms(10_000);
+        assert_eq!(held_bytes(&mut world), 420_000, "a member has not confirmed the time");
+        world.recover_all();
+        world.run_ms(5_000);
+        assert_eq!(held_bytes(&mut world), 0, "{policy:?}");
+        for (number, id) in world.ids().into_iter().enumerate() {
+            assert!(world.read(id, table, named(number)).is_empty());
+            let page = world.scan(id, table, named(number + 3), b"", 10).expect("all nodes run");
+            assert!(page.items.is_empty());
+        }
+        world.put(node(2), table, put(named(0), "new")).expect("all nodes run");
+        assert_eq!(world.read(node(1), table, named(0)), ["new"]);
+        world.end();
+    }
 }

@@ -186,3 +186,41 @@ fn deletions_get_the_space_that_the_log_keeps_for_a_flush_that_cannot_fit() {
     (1..300).for_each(|time| assert!(is_merged(&rig.apply(deletion(&key(0), time)))));
     assert!(rig.writer.log.segment_count() > 4);
 }
+
+#[test]
+fn expired_values_lose_their_bytes_and_keep_their_digests() {
+    let roomy = StoreOptions { set_bytes_max: 1 << 20, segment_bytes: 1 << 20, ..options() };
+    let mut rig = Rig::with(1, roomy);
+    let end = HybridTime(1 << 40);
+    let expiring = |number, length, expires| {
+        let key = key(number);
+        let bytes = Bytes::from(vec![7; length]);
+        let checksum = xxh3_64_with_seed(&bytes, key.token().0);
+        let (content, value) = Content::of_value(bytes, checksum);
+        let dot = version(&key, 1, 1, "").dot;
+        let values = Vec::from_iter(value.map(|bytes| OutOfLineValue { dot, bytes }));
+        Mutation {
+            values,
+            ..merge(&key, SiblingSet::of(Version::new(dot, content, Some(expires))))
+        }
+    };
+    let all = [(0, 100_000, end), (1, 500, end), (2, 500, end), (4, 500, end.plus_ms(1))];
+    let all = all.map(|(number, length, expires)| expiring(number, length, expires));
+    assert!(all.iter().all(|it| is_merged(&rig.apply(it.clone()))));
+    let leaves = figures_and_leaves(rig.writer.digests()).1;
+    let expired = Expired { until: end, tables: vec![(TableId(1), placement(&key(0)))] };
+    let mut shedding = Shedding::default();
+    while rig.writer.continue_shedding(&mut shedding, &expired) {}
+    // A replica that still has the values does not bring them back.
+    assert!(all.iter().all(|it| is_merged(&rig.apply(it.clone()))));
+    let rig = rig.crash();
+    let sets = [0, 1, 2, 4].map(key).map(|key| {
+        let set = rig.writer.held(&key, placement(&key)).unwrap().set;
+        (key, set)
+    });
+    assert_eq!(sets.each_ref().map(|(_, set)| set.value_bytes()), [0, 500, 0, 500]);
+    assert_eq!(rig.writer.value(&key(0).value_key(all[0].values[0].dot)).unwrap(), None);
+    assert_eq!(figures_and_leaves(rig.writer.digests()).1, leaves);
+    let folded = fold(&sets.into());
+    assert_eq!(folded.collectible(0..LEAVES, end).count(), 0, "a trace stays as long as its value");
+}

@@ -116,6 +116,16 @@ impl World {
         self.core_mut(id).may_give_up(&[first..end], now)
     }
 
+    /// Makes a node's store drop the bytes of expired values, as far as its core allows.
+    pub fn shed(&mut self, id: NodeId) {
+        let now = self.machine(id).now(self.time_us());
+        let expired = self.core(id).expired(now).unwrap_or_default();
+        let writer = &mut self.worker(id).writer;
+        let mut shedding = quoit_storage::store::Shedding::default();
+        while writer.continue_shedding(&mut shedding, &expired) {}
+        writer.commit().expect("the disk is well");
+    }
+
     /// Makes a node's store distrust all its data, as after a loss of unknown extent.
     pub fn distrust(&mut self, id: NodeId) {
         let writer = &mut self.worker(id).writer;

@@ -1,0 +1,40 @@
+//! Traces of expired values: pairs that have lost their bytes, and are otherwise unchanged.
+//!
+//! A trace is a tombstone with the dot and the expiry of the value. So it replaces what the value has replaced, has the same digest,
+//! and is garbage-collected at the same time. No reader takes it for a value, whatever its clock says. In a merge, a trace wins
+//! against its value.
+
+use quoit_ring::HybridTime;
+
+use super::{Content, SiblingSet, Version};
+
+impl Version {
+    /// Whether the pair is the trace of an expired value. The tombstone of a deletion has no expiry.
+    pub fn is_trace(&self) -> bool {
+        self.expires.is_some() && self.content == Content::Tombstone
+    }
+}
+
+impl SiblingSet {
+    /// The set with traces in place of the values that were written and have expired up to `until`. States keep their values while
+    /// events, indexes or transactions need them.
+    pub fn with_traces(mut self, until: HybridTime) -> Self {
+        for version in &mut self.versions {
+            let is_needed = version.extension.as_ref().is_some_and(|it| it.has_derived_entries());
+            if !is_needed && version.expires.is_some_and(|end| end.max(version.dot.time) <= until) {
+                version.content = Content::Tombstone;
+            }
+        }
+        self
+    }
+
+    /// The set without the values of which another set has the traces.
+    pub(super) fn with_traces_of(mut self, other: &Self) -> Self {
+        for trace in other.versions.iter().filter(|version| version.is_trace()) {
+            if let Ok(at) = self.versions.binary_search_by_key(&trace.dot, |version| version.dot) {
+                self.versions[at].content = Content::Tombstone;
+            }
+        }
+        self
+    }
+}
