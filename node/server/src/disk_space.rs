@@ -65,7 +65,7 @@ pub(crate) fn problem(
     let what = match (invaded_reserve_bytes, full_in_hours) {
         (Some(reserve), _) => format!(
             "the disk is full: {free} of {size} are free, and new values are refused below the reserve of {}, \
-             but deletions work and return their space",
+             but deletions work and return the space that no snapshot has",
             bytes_text(reserve)
         ),
         _ if space.free_bytes < needed => format!(

@@ -146,7 +146,7 @@ impl Writer {
         held: &Held,
     ) -> Result<NewState, MutationOutcome> {
         let new_state = self.new_state(mutation, held)?;
-        self.check_room(&mutation.key, &held.set, &new_state.set)?;
+        self.check_room(&mutation.key, mutation.policy, &held.set, &new_state.set)?;
         Ok(new_state)
     }
 

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId, VnodeIndex};
 
 use super::held::Held;
 use super::mutation::UNREADABLE;
@@ -182,9 +182,8 @@ impl Writer {
             return Err(MutationOutcome::Blocked(key.clone()));
         }
         // A head lacks the values by which a state may turn out to bring nothing new.
-        self.check_room(key, &held.set, &set).or_else(|_| {
-            self.check_room(key, &self.held(key, placement).map_err(unreadable)?.set, &set)
-        })?;
+        let check = |held: &Held| self.check_room(key, ConflictPolicy::Register, &held.set, &set);
+        check(&held).or_else(|_| check(&self.held(key, placement).map_err(unreadable)?))?;
         let new_values = self.new_values(key, &held, &set, &[ballot], values, false)?;
         self.extend_lease_beyond(ballot.time)?;
         // An acceptance is synced whatever the durability. So a power failure takes no state of a `register` table.

@@ -2,6 +2,8 @@
 //!
 //! New values are refused, whoever sends them: a coordinator, a repair, a hint or a move. Everything that a deletion needs goes on.
 
+use quoit_ring::ConflictPolicy;
+
 use super::{MutationOutcome, Writer};
 use crate::engine::Room;
 use crate::layout::StoredKey;
@@ -23,18 +25,26 @@ impl Writer {
     pub(super) fn check_room(
         &self,
         key: &StoredKey,
+        policy: ConflictPolicy,
         before: &SiblingSet,
         after: &SiblingSet,
     ) -> Result<(), MutationOutcome> {
         let room = self.engine.room();
-        if room == Room::Ample {
+        let is_free = |pair: &Version| {
+            before.holds(pair.dot)
+                || (pair.content == Content::Tombstone && pair.intent().is_none())
+        };
+        if room == Room::Ample || after.versions().iter().all(is_free) {
             return Ok(());
         }
         let [old_bytes, new_bytes] =
             [before, after].map(|set| values_of(set).map(|(length, _)| length).sum::<usize>());
-        // Rounds that read a key, releases of transactions and rebuilds write values again that the key has already.
-        let has_new_value = values_of(after).any(|new| values_of(before).all(|old| old != new));
-        if !has_new_value || new_bytes < old_bytes {
+        // Rounds that read a key or release it write a value again that the key has already. A put of the same bytes may look alike.
+        let is_rewrite = policy == ConflictPolicy::Register
+            && !after.may_be_blind()
+            && values_of(after).all(|new| values_of(before).any(|old| old == new));
+        let is_release = before.intent().is_some();
+        if is_rewrite && (room == Room::Scarce || is_release || new_bytes <= MARK_BYTES_MAX) {
             return Ok(());
         }
         let is_bookkeeping = self.engine.is_bookkeeping(key.table());

@@ -69,7 +69,7 @@ impl Writer {
         let is_new = kept.is_none();
         let (held, before) = kept.unwrap_or_default();
         let set = self.incoming_set(primary, &held.set, policy, change)?;
-        self.check_room(&key, &SiblingSet::default(), &set)?;
+        self.check_room(&key, policy, &SiblingSet::default(), &set)?;
         let incoming = StandInData { set, values };
         if !incoming.is_intact(key.token()) {
             return Err(MutationOutcome::Corrupt);

@@ -27,6 +27,8 @@ const GARBAGE_SHARE: u64 = 10;
 const FULL_GARBAGE_SHARE: u64 = 100;
 /// Size of garbage that is reclaimed however much data stays, if the table files are smaller. Blob files are not rewritten.
 const GARBAGE_BYTES_MUCH: u64 = 256 << 20;
+/// Replaced values take up to the size of the files divided by this. That is no reason to rewrite large table files after a start.
+const USUAL_GARBAGE_SHARE: u64 = 4;
 /// Approximate size of an entry in a file, without what counts as data.
 const ENTRY_BYTES: u64 = 64;
 /// Size of the files below which a reclaim is not worth its work, in bytes.
@@ -112,7 +114,12 @@ impl Look {
         let Some(last) = last else {
             // What the files have beyond the data is garbage, also if it was removed before the start.
             let stored = files.bytes.saturating_sub(files.entries * ENTRY_BYTES);
-            let peak = if self.is_after_start { sizes.peak.max(stored) } else { sizes.peak };
+            let usual = files.table_bytes.min(files.bytes / USUAL_GARBAGE_SHARE);
+            let peak = if self.is_after_start && stored >= sizes.last + usual {
+                sizes.peak.max(stored)
+            } else {
+                sizes.peak
+            };
             return self.is_disk_full || Sizes { peak, ..sizes }.is_due(files);
         };
         let enough = files.table_bytes / FULL_GARBAGE_SHARE;

@@ -10,7 +10,7 @@ use lsm_tree::{CompressionType, Table};
 use quoit_storage::compaction::{
     Chosen, Outlook, choose_among, evacuation, has_reclaimable, separation, space_to_finish,
 };
-use quoit_storage::engine::EngineError;
+use quoit_storage::engine::{EngineError, Room};
 use quoit_storage::file_list::{FamilyId, FileList};
 
 use super::blobs::{BlobFiles, BlobWriter};
@@ -137,7 +137,7 @@ impl Tables {
             self.evacuations.give_up();
             return Err(failure.of_write());
         }
-        self.note_failure(&merge, &failure);
+        self.note_failure(&failure);
         if merge.is_separation() {
             self.compactions.state().separation_failed = Some(Instant::now());
         }
@@ -153,7 +153,7 @@ impl Tables {
     }
 
     /// Decides how the reclaim goes on after a job has failed.
-    fn note_failure(&self, merge: &Merge, failure: &Failure) {
+    fn note_failure(&self, failure: &Failure) {
         let mut state = self.compactions.state();
         state.lacked_space = lacks_space(failure).then(|| (Instant::now(), self.free_bytes()));
         let Reclaim::Running(id, _) = state.reclaim else { return };
@@ -214,11 +214,16 @@ impl Tables {
         if self.compactions.is_stopped() || (is_idle && evacuated.is_empty()) {
             return None;
         }
+        let balance = self.balance();
+        let is_short_of_space = self.is_short_of_space(&balance);
+        // A purge shuts out other jobs. So an ordinary reclaim goes on once it has room, or once writers need compactions.
+        let has_writers = balance.room() == Room::Ample && files.backlog.lag > 0;
+        if !self.is_starved() && (!is_short_of_space || has_writers) {
+            state.purge = None;
+        }
         if let Some(purge) = &state.purge {
             return Some((purge.job(&files.list, &state.running)?, u64::MAX, BTreeSet::new()));
         }
-        let balance = self.balance();
-        let is_short_of_space = self.is_short_of_space(&balance);
         // The first job always tries, because its result may be much smaller than its input.
         if is_short_of_space && !state.running.is_empty() {
             return None;

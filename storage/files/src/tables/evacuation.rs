@@ -183,20 +183,23 @@ impl Tables {
             damaged: &state.damaged,
             postponed: &unreadable,
         };
+        let if_linked =
+            |number| fs::metadata(self.paths.table(number)).ok().filter(|it| it.nlink() > 1);
         let due = outlook.is_space_scarce.then(|| due_blobs(&files.list, &outlook));
         let linked = due.into_iter().flatten().filter_map(|(number, live_bytes)| {
-            let found = fs::metadata(self.paths.table(number)).ok().filter(|it| it.nlink() > 1)?;
+            let found = if_linked(number)?;
             Some(LinkedBlob { number, inode: found.ino(), links: found.nlink(), live_bytes })
         });
         let waiting = self.space.account.waiting_blobs(linked.collect(), outlook.room_bytes);
         let postponed = &(&waiting - &state.damaged) | &unreadable;
         let outlook = EvacuationOutlook { postponed: &postponed, ..outlook };
         let chosen = blobs_to_evacuate(&files.list, &outlook);
-        // A join frees nothing, and the old files stay as long as a snapshot has them.
-        if chosen.is_empty() && !outlook.is_space_scarce {
-            return blobs_to_join(&files.list, &outlook, self.options.file_bytes);
+        if !chosen.is_empty() || outlook.is_space_scarce {
+            return chosen;
         }
-        chosen
+        // A join would double the space of files that a snapshot has.
+        let joined = blobs_to_join(&files.list, &outlook, self.options.file_bytes);
+        if joined.iter().any(|number| if_linked(*number).is_some()) { chosen } else { joined }
     }
 
     /// Whether an entry points into one of these blob files, and a newer run has replaced or removed it. Memtables do not count,

@@ -163,7 +163,7 @@ fn what_deletions_and_reads_need_is_written_without_room() {
     rig.apply(write(&one, 1, "long value"));
     rig.tables.set_room(Room::Exhausted, None);
     assert!(is_merged(&rig.writer.accept(state(&one, 2, "long value"), None, false)));
-    assert!(is_merged(&rig.apply(write(&one, 3, "short"))));
+    assert!(["long value", "short"].iter().all(|it| !is_merged(&rig.apply(write(&one, 3, it)))));
     rig.tables.set_room(Room::Exhausted, Some(one.table()));
     assert!(is_merged(&rig.apply(write(&one, 4, "short, marked"))));
     assert!(is_merged(&rig.apply(write(&other, 4, ""))));
