@@ -71,6 +71,7 @@ pub(super) struct LinkedBlob {
     pub(super) number: u64,
     pub(super) inode: u64,
     pub(super) links: u64,
+    pub(super) bytes: u64,
     /// The size of the values that one shard must copy.
     pub(super) live_bytes: u64,
 }
@@ -202,21 +203,32 @@ impl Account {
         let mut ledger = lock(&self.budget.ledger);
         let before = ledger.linked.insert(self.number, wanted.clone()).unwrap_or_default();
         ledger.linked_changes += u64::from(before != wanted);
-        let mut shares = BTreeMap::<u64, Vec<u64>>::new();
-        for blob in ledger.linked.values().flatten() {
-            shares.entry(blob.inode).or_default().push(blob.live_bytes);
+        let own = BTreeMap::from_iter(wanted.iter().map(|blob| (blob.inode, *blob)));
+        let links_before = BTreeMap::from_iter(before.iter().map(|blob| (blob.inode, blob.links)));
+        let mut files = BTreeMap::<(u64, u64), Vec<LinkedBlob>>::new();
+        for blob in ledger.linked.values_mut().flatten() {
+            if let Some(links) = links_before.get(&blob.inode)
+                && !own.contains_key(&blob.inode)
+            {
+                // This shard has left the file. The other shards count its names again only at their next choice.
+                blob.links = links.saturating_sub(1);
+            }
+            files.entry((blob.number, blob.inode)).or_default().push(*blob);
         }
         let mut left_bytes = room_bytes;
-        let waiting = wanted.into_iter().filter(|blob| {
-            let shares = &shares[&blob.inode];
-            let copied_bytes: u64 = shares.iter().sum();
-            let waits = (shares.len() as u64) < blob.links || copied_bytes > left_bytes;
-            if !waits {
-                left_bytes -= copied_bytes;
+        let mut waiting = BTreeSet::new();
+        // The files that only other shards still have come into this too. Otherwise this shard would run ahead of them.
+        for ((number, inode), shares) in files {
+            let blob = own.get(&inode).unwrap_or(&shares[0]);
+            let copied_bytes: u64 = shares.iter().map(|share| share.live_bytes).sum();
+            if shares.len() as u64 >= blob.links && copied_bytes <= left_bytes {
+                // The whole file counts, because the shards that have left it have taken space too.
+                left_bytes = left_bytes.saturating_sub(blob.bytes);
+            } else if own.contains_key(&inode) {
+                waiting.insert(number);
             }
-            waits
-        });
-        waiting.map(|blob| blob.number).collect()
+        }
+        waiting
     }
 }
 

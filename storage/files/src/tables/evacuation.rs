@@ -188,7 +188,13 @@ impl Tables {
         let due = outlook.is_space_scarce.then(|| due_blobs(&files.list, &outlook));
         let linked = due.into_iter().flatten().filter_map(|(number, live_bytes)| {
             let found = if_linked(number)?;
-            Some(LinkedBlob { number, inode: found.ino(), links: found.nlink(), live_bytes })
+            Some(LinkedBlob {
+                number,
+                inode: found.ino(),
+                links: found.nlink(),
+                bytes: found.len(),
+                live_bytes,
+            })
         });
         let waiting = self.space.account.waiting_blobs(linked.collect(), outlook.room_bytes);
         let postponed = &(&waiting - &state.damaged) | &unreadable;

@@ -141,7 +141,9 @@ fn removals_return_space_although_no_flush_finds_room() {
         (0..3).for_each(|flush| write(&tables, flush * 16..(flush + 1) * 16, []));
         disk.leave(2);
         let replay = |tables: &Tables| {
-            (12..16).for_each(|part| close_with(tables, part * 4..(part + 1) * 4, false));
+            [48..61, 61..62, 62..63, 63..64]
+                .into_iter()
+                .for_each(|part| close_with(tables, part, false));
             close_with(tables, 16..48, true);
         };
         replay(&tables);
@@ -201,7 +203,7 @@ fn shards_leave_their_common_blob_files_in_step_and_not_while_a_snapshot_has_the
     shards.iter().for_each(|tables| tables.evacuations.end_pause());
     for tables in shards.iter().cycle().take(60) {
         drain(tables);
-        assert!(disk.used_values() <= before + 16, "{}", disk.used_values());
+        assert!(disk.used_values() <= before + 17, "{}", disk.used_values());
     }
     for (shard, tables) in (0..).zip(&shards) {
         assert_eq!(bytes_on_disk(tables) / VALUE_BYTES, 32);
