@@ -5,9 +5,8 @@
 //! So a piece that a survey finds dead stays dead, however long the collector is paused.
 
 use std::collections::BTreeSet;
-use std::future::ready;
 
-use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use quoit_objects::table::{PAGE_ROWS, RACES_MAX, in_batches, key_of};
 use quoit_protocol::change::KeyCondition;
 use quoit_ring::VnodeIndex;
@@ -62,7 +61,9 @@ impl Volumes {
         }
         let collections =
             stream::iter(self.vnodes.all()).map(|vnode| self.collect_by(&survey, vnode));
-        collections.buffer_unordered(AT_ONCE).try_fold(0, |sum, count| ready(Ok(sum + count))).await
+        // A virtual node that fails must not keep the space of the others.
+        let outcomes: Vec<_> = collections.buffer_unordered(AT_ONCE).collect().await;
+        outcomes.into_iter().sum()
     }
 
     /// The same for one virtual node. If a restore has been silent for minutes, the whole table is collected.

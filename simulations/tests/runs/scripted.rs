@@ -21,9 +21,10 @@ use quoit_protocol::{
     ClientRequest, ClientResponse, Export, Got, Item, Key, KeyPage, Page, Sibling,
 };
 use quoit_ring::{
-    ClusterId, ClusterRecord, Epoch, HybridTime, Level, RingKey, TableId, VnodeCount, WallTime,
+    ClusterId, ClusterRecord, Epoch, HybridTime, Level, RingKey, TableId, VnodeCount, VnodeIndex,
+    WallTime,
 };
-use quoit_session::{Answer, Request};
+use quoit_session::{Answer, OperationError, Request};
 
 const TABLE: TableId = TableId(1);
 const DAY_MS: u64 = 86_400_000;
@@ -39,6 +40,8 @@ struct State {
     now_ms: u64,
     requests: u64,
     draws: u128,
+    /// The virtual node whose keys cannot be listed.
+    unreachable: Option<VnodeIndex>,
     /// Before each change of [`TABLE`], the last of these functions is taken and called.
     rivals: Vec<Box<dyn FnOnce() + Send>>,
 }
@@ -51,6 +54,7 @@ impl Memory {
             now_ms: 1_000 * DAY_MS,
             requests: 0,
             draws: 0,
+            unreachable: None,
             rivals: Vec::new(),
         })))
     }
@@ -83,6 +87,12 @@ impl Cluster for Memory {
     ) -> BoxFuture<'static, Result<Answered, Failed>> {
         if matches!(request.message(), ClientRequest::ChangeKey(it) if it.head.table == TABLE) {
             self.run_rival();
+        }
+        if let ClientRequest::ExportKeys(export) = request.message()
+            && self.state().unreachable == Some(export.0.head.vnode)
+        {
+            let error = OperationError::Unreachable { trail: Default::default() };
+            return ready(Err(Failed { error, change: None })).boxed();
         }
         let answer = self.state().answer(request.message());
         ready(Ok(Answered { answer, service: Default::default() })).boxed()

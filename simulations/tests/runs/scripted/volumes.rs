@@ -157,3 +157,13 @@ fn provisioned_zeros_are_no_hole() {
     );
     assert_eq!(wait(device.read(0, 2_048)).unwrap().concat(), [0; 2_048]);
 }
+
+#[test]
+fn a_collection_goes_on_after_a_virtual_node_that_fails() {
+    let memory = with_pieces(32);
+    wait(volumes_in(&memory).delete("disk", true)).unwrap();
+    memory.state().unreachable = Some(VnodeIndex(0));
+    assert!(wait(volumes_in(&memory).collect()).is_err());
+    memory.state().unreachable = None;
+    assert_eq!(pass_after(&memory, 0), 0);
+}
