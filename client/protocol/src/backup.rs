@@ -31,6 +31,8 @@ pub const BACKUP_PENDING: &str = "backup_pending";
 pub const BACKUP_UPLOADED_BYTES: &str = "backup_uploaded_bytes";
 /// Name of the entry with the number of the node's failed attempts since its start.
 pub const BACKUP_FAILURES: &str = "backup_failures";
+/// The first version of the protocol that has [`Inspection::ListFrom`].
+const LIST_FROM_SINCE: u16 = 8;
 
 /// Changes the schedule of backups. Answered by [`BackupAnswer`] once the change is decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,12 +82,13 @@ impl Describe for AskBackups {
         let audit = match &self.question {
             BackupQuestion::Start(_, Inspection::Verify(_)) => Some("verify_backups"),
             BackupQuestion::Start(_, Inspection::Probe(_)) => Some("probe_bucket"),
-            BackupQuestion::Start(_, Inspection::List)
+            BackupQuestion::Start(_, Inspection::List | Inspection::ListFrom(_))
             | BackupQuestion::Progress
             | BackupQuestion::Result(_) => None,
         };
+        let lists_from = matches!(self.question, BackupQuestion::Start(_, Inspection::ListFrom(_)));
         Facts {
-            version_min: BACKUPS_SINCE,
+            version_min: if lists_from { LIST_FROM_SINCE } else { BACKUPS_SINCE },
             target: Target::Node,
             needs: Needs::Other(if audit.is_some() { Need::Operate } else { Need::Observe }),
             repeat: Repeat::Never,
@@ -123,6 +126,8 @@ pub enum Inspection {
     Verify(Option<BackupTime>),
     /// Whether the node can write, read, list and delete objects at this destination.
     Probe(Box<Destination>),
+    /// Like [`Inspection::List`], without the backups before this time.
+    ListFrom(BackupTime),
 }
 
 /// The answer to [`AskBackups`] and [`ChangeBackups`].

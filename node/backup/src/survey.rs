@@ -249,5 +249,12 @@ pub(crate) fn outline(series: &Series) -> Result<Inventory, BackupError> {
 /// # Errors
 /// The bucket cannot be read. Missing and damaged objects are no errors: the result names them.
 pub fn inventory(series: &Series) -> Result<Inventory, BackupError> {
-    Survey::new(series, &Listing::of(series)?).inventory()
+    inventory_from(series, BackupTime(0))
+}
+
+/// Lists the backups from `first` on, and reads only their manifests.
+pub(crate) fn inventory_from(series: &Series, first: BackupTime) -> Result<Inventory, BackupError> {
+    let mut listing = Listing::of(series)?;
+    listing.0.values_mut().for_each(|node| node.times.retain(|time| *time >= first));
+    Survey::new(series, &listing).inventory()
 }

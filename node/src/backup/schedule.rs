@@ -169,8 +169,10 @@ pub(super) async fn now(client: &Client, waits: bool, output: Output) -> Result<
             failures.entry(why.clone()).or_default().push(answer.node);
         }
     }
-    let listed =
-        inspect_through_any(client, &after, &Inspection::List).await.map_err(goes_on)?.backups;
+    let listed = inspect_through_any(client, &after, &Inspection::ListFrom(time))
+        .await
+        .map_err(goes_on)?
+        .backups;
     // A later backup has all writes from before this command too.
     let cluster_time = BackupTime(time.0 + began.elapsed().as_secs());
     let Some(backup) = latest::complete(listed.iter(), cluster_time).find(|it| it.time >= time)

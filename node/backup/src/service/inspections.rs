@@ -10,7 +10,7 @@ use quoit_ring::{ClusterRecord, with_sources};
 use super::{RateLimit, Shared, lower_priority, spawn};
 use crate::error::BackupError;
 use crate::series::Series;
-use crate::survey::outline;
+use crate::survey::{inventory_from, outline};
 use crate::{inventory, log_target, verify};
 
 /// Maximum number of inspections that run at the same time.
@@ -96,6 +96,7 @@ fn inspect(
     let series = Series::of_cluster(settings.bucket(destination)?, protection, record);
     match inspection {
         Inspection::List => inventory(&series),
+        Inspection::ListFrom(first) => inventory_from(&series, *first),
         Inspection::Probe(_) => {
             series.probe(shared.node)?;
             // The operator is told which backups the new schedule would delete.

@@ -59,7 +59,9 @@ fn a_backup_reads_no_more_manifests_if_many_are_kept() {
     [2, 3].into_iter().for_each(|id| world.node(NodeId(id)).is_stopped = true);
     let reads = [(); 8].map(|()| {
         let before = world.bucket.reads();
-        world.back_up();
+        let time = world.back_up();
+        let listed = crate::survey::inventory_from(&world.series(), time).expect("no faults");
+        assert_eq!(listed.backups.len(), 1);
         world.bucket.reads() - before
     });
     assert_eq!(reads, [reads[0]; 8]);
