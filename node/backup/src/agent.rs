@@ -35,7 +35,7 @@ pub(crate) trait Spool {
     /// The manifest and the folder of a pending part.
     fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError>;
 
-    /// Whether a pending part is all that keeps a table file on the disk.
+    /// Whether a pending part is all that keeps a table file on the disk, or may keep a full disk from reclaiming space.
     fn takes_space(&self, time: BackupTime) -> bool;
 
     /// Deletes a pending part.

@@ -110,6 +110,7 @@ impl Spool for SnapshotSpool {
         let Ok((_, folder)) = self.open(time) else { return true };
         let Ok(manifest) = Manifest::read(&folder) else { return true };
         manifest.own_files(&folder).iter().any(|file| file.is_table())
+            || self.host.hold_tables().iter().any(|it| it.is_disk_full)
     }
 
     fn discard(&self, time: BackupTime) -> Result<(), BackupError> {

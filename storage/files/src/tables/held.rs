@@ -38,6 +38,8 @@ pub struct HeldTables {
     pub tables: Vec<HeldFile>,
     /// The small files that a snapshot needs beside the table files.
     pub small: SmallFiles,
+    /// Whether the free space was below the reserve. Further links to blob files then keep their space from being reclaimed.
+    pub is_disk_full: bool,
     pub(super) files: Arc<Files>,
 }
 
@@ -54,6 +56,7 @@ impl Tables {
             directory: self.paths.directory.clone(),
             tables: tables.collect(),
             small: vec![(LIST_FILE.to_owned(), files.list.encode())],
+            is_disk_full: self.last_balance().is_some_and(|it| it.free_bytes < it.reserve_bytes),
             files,
         }
     }
