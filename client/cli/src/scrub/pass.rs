@@ -16,8 +16,8 @@ use crate::status::AnswerTimeout;
 
 /// Pause between two requests for a node's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a node may be silent, or its repair without progress, before the wait ends.
-const STALL_MAX: Duration = Duration::from_secs(45);
+/// How long a node may be silent, or its repair without progress, before the wait ends. A refill may need the next regular comparison.
+const STALL_MAX: Duration = Duration::from_secs(90);
 /// How long a node must stay without damage after a repair. The refill of a block shows about a second after its removal.
 const QUIET_MIN: Duration = Duration::from_secs(2);
 

@@ -85,7 +85,8 @@ impl NodeCore {
         turn!(self, now, effects)
             .outbox
             .ask_storage_for_core(CoreTask::FireAndForget, StorageRequest::NoteLoss);
-        self.shard.anti_entropy.run(Wanted::default(), now.instant);
+        // Only exchanges that begin after this instant count for the refill.
+        self.shard.anti_entropy.run(Wanted::default(), now.instant.plus_ms(1));
         self.trust_refilled_vnodes(now, effects);
     }
 
