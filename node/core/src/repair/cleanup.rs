@@ -120,7 +120,8 @@ impl Cleanup {
             return;
         };
         pass.next_at = None;
-        pass.vnodes.retain(|vnode| self.vnodes.contains(vnode));
+        // `unwanted` adds the virtual nodes of other shards. They are most of the ring, and need no check in each step.
+        pass.vnodes.retain(|vnode| turn.cluster.has(*vnode) && self.vnodes.contains(vnode));
         let unwanted = Box::new(unwanted(record, turn.cluster, &pass.vnodes));
         let request = StorageRequest::Clean { unwanted, position: pass.position.clone() };
         turn.outbox.ask_storage_for_core(CoreTask::Cleanup, request);
@@ -155,7 +156,7 @@ pub(super) fn unwanted(
     let (mut vnodes, own) = (to_delete.clone(), cluster.own());
     vnodes.retain(|vnode| !record.has_seat(own, *vnode));
     record.moves_to(own).for_each(|it| _ = vnodes.remove(&it.vnode));
-    vnodes.extend(cluster.shard().foreign_vnodes(record.vnodes));
+    let vnodes = cluster.shard().foreign_vnodes(record.vnodes).chain(vnodes).collect();
     let tables = record.tables.iter().map(|table| table.id).collect();
     Unwanted { tables, table_id_next: record.table_id_next, vnodes }
 }
