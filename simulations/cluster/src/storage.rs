@@ -71,9 +71,10 @@ impl SimulatedCluster {
         let machine = &mut self.machines[at.node];
         let (sync_us, requests_max) = (machine.layout.sync_us, machine.layout.batch_requests_max);
         let sync_us = sync_us / 2 + machine.latency.below(sync_us) + machine.more_sync_us;
-        let now = machine.now(self.time_us).instant;
-        let prepared =
-            machine.running_mut().shards[at.shard.index()].worker.prepare(requests_max, now);
+        let now = machine.now(self.time_us);
+        let shard = &mut machine.running_mut().shards[at.shard.index()];
+        shard.worker.shed(now.instant, || shard.core.expired(now));
+        let prepared = shard.worker.prepare(requests_max, now.instant);
         self.schedule_task(sync_us, at, Task::Commit);
         for (tag, answer) in prepared {
             self.handle(at, CoreEvent::Storage { tag, answer }, watcher);

@@ -11,11 +11,14 @@ use quoit_ring::{NodeId, ShardId};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
-use quoit_storage::store::{self, CommitError, Maintainer, Reader, Writer};
+use quoit_storage::store::{self, CommitError, Expired, Maintainer, Reader, Shedding, Writer};
 use quoit_storage::version::Dot;
 
 use crate::slow_reads::SlowRead;
 use crate::{DiskCopy, Machine, Store};
+
+/// Pause between two looks for expired values, in milliseconds.
+const SHEDDING_PAUSE_MS: u64 = 1_000;
 
 /// The store of a process and the queue of its storage thread.
 pub struct Worker {
@@ -38,6 +41,9 @@ pub struct Worker {
     pub(crate) syncs_soon: bool,
     /// Whether an fsync has failed: nothing more may be acknowledged.
     pub(crate) poisoned: bool,
+    shedding: Shedding,
+    /// When the store next looks for expired values.
+    shed_at: Instant,
 }
 
 /// One request of a batch, after the commit.
@@ -122,6 +128,8 @@ impl Worker {
             maintained: false,
             syncs_soon: false,
             poisoned: false,
+            shedding: Shedding::default(),
+            shed_at: Instant(0),
         };
         Ok((worker, recovered, opened.report.damage))
     }
@@ -139,6 +147,15 @@ impl Worker {
     pub fn has_failed(&self) -> bool {
         // Saving a small file can fail too, outside of any commit.
         self.poisoned || self.writer.is_poisoned()
+    }
+
+    /// Adds a step of the shedding of expired values to the next batch, if one is due.
+    pub(crate) fn shed(&mut self, now: Instant, expired: impl FnOnce() -> Option<Expired>) {
+        if self.shed_at <= now
+            && !self.writer.continue_shedding(&mut self.shedding, &expired().unwrap_or_default())
+        {
+            self.shed_at = now.plus_ms(SHEDDING_PAUSE_MS);
+        }
     }
 
     /// Merges the next batch. Returns the answers that need not wait for the sync.

@@ -68,6 +68,15 @@ impl Dots {
                 Content::Tombstone => None,
             };
             let key = mutation.key.bytes();
+            if version.is_trace() {
+                let first = self.dots.get(&version.dot);
+                let is_of_value =
+                    first.is_none_or(|(of, checksum)| of == key && checksum.is_some());
+                self.verdict.expect(is_of_value, || {
+                    format!("{version:?} of {key:?} is the trace of {first:?}")
+                });
+                continue;
+            }
             let (first_key, first) =
                 self.dots.entry(version.dot).or_insert_with(|| (key.clone(), checksum));
             let same = *first_key == *key && *first == checksum;

@@ -11,6 +11,7 @@ use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{Machine, Process, SimulatedCluster, index_of};
 use quoit_storage::codec;
 use quoit_storage::store::Found;
+use quoit_storage::version::{Content, Version};
 
 use super::World;
 use super::floors::set_of;
@@ -275,7 +276,22 @@ impl World {
             let set = set_of(found)?.without_collectible(floor.unwrap_or_default());
             Some(set.versions().to_vec())
         };
-        found.windows(2).all(|pair| pairs(&pair[0].1) == pairs(&pair[1].1))
+        let mut held: Vec<Option<Vec<Version>>> = found.iter().map(|(_, it)| pairs(it)).collect();
+        // Each replica sheds at its own time. A value equals its trace, but only after its expiry.
+        let clock = |it: &Machine| {
+            Some(it.process.as_ref()?.first().core.corrected_wall(it.now(cluster.time_us())))
+        };
+        let now = cluster.machines.iter().filter_map(clock).max();
+        let is_due = |it: &&Version| it.is_trace() && it.expires.map(|end| end.wall()) <= now;
+        let traces: Vec<Version> =
+            held.iter().flatten().flatten().filter(is_due).cloned().collect();
+        for pair in held.iter_mut().flatten().flatten() {
+            let shed = Version { content: Content::Tombstone, ..pair.clone() };
+            if traces.contains(&shed) {
+                *pair = shed;
+            }
+        }
+        held.windows(2).all(|pair| pair[0] == pair[1])
     }
 
     fn vnode_of(&self, table: u32, key: u32) -> VnodeIndex {
