@@ -147,7 +147,7 @@ impl Parts {
         };
         let takes_part = |stage| stage == PartStage::Frozen(*since) || stage == PartStage::GivenUp;
         let is_done = reports.nodes(snapshot, is_pending, turn).is_empty()
-            && reports.nodes(snapshot, takes_part, turn).first() == Some(&turn.own());
+            && goes_first(&reports.nodes(snapshot, takes_part, turn), turn);
         let is_late = self.seen.is_some_and(|(_, at)| turn.instant().ms_since(at) >= HOLD_MS_MAX);
         let parts = reports.nodes(snapshot, |stage| stage == PartStage::Frozen(*since), turn);
         (is_done || is_late).then_some(HoldStep::End { since: *since, parts })
@@ -225,7 +225,7 @@ impl Part {
         let is_expected =
             |it| turn.cluster.is_reachable(it) || turn.cluster.liveness.is_stopped(it);
         let has_all = members.all(|it| fellows.contains(&it) || !is_expected(it));
-        let wait_ms = match fellows.first() == Some(&turn.own()) {
+        let wait_ms = match goes_first(&fellows, turn) {
             true if has_all => 0,
             true => GATHER_MS,
             false => GATHER_MS + TAKE_OVER_MS,
@@ -290,6 +290,11 @@ impl Reports {
         };
         self.0.iter().filter(|(_, kept)| kept.iter().any(fits)).map(|(node, _)| *node).collect()
     }
+}
+
+/// Whether this node is the first of these nodes that can propose a step. A member whose first shard is stopped cannot.
+fn goes_first(nodes: &BTreeSet<NodeId>, turn: &Turn<'_>) -> bool {
+    nodes.iter().find(|it| !turn.cluster.liveness.is_stopped(**it)) == Some(&turn.own())
 }
 
 /// Has the driver store the frozen state.
