@@ -337,6 +337,15 @@ mod tests {
     use super::*;
     use crate::message::decode;
 
+    proptest::proptest! {
+        #[test]
+        fn any_bound_context_reads_back(context: Vec<u8>, epoch: u64) {
+            let bound = bind_context(&context, Epoch(epoch));
+            crate::decoding::client_messages(&bound);
+            assert_eq!(unbind_context(&bound), (Bytes::from(context), Some(Epoch(epoch))));
+        }
+    }
+
     #[test]
     fn a_bound_context_has_its_epoch_unless_it_is_cut_before_the_context() {
         let bound = bind_context(b"seen", Epoch(7));

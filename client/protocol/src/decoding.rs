@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::RingKey;
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, IndexProjection};
 
+use crate::change::{bind_context, unbind_context};
 use crate::feed::{Cursor, cursor};
 use crate::founding::FoundingMessage;
 use crate::frame::{BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, put_frame, take_frame};
@@ -49,8 +50,11 @@ pub fn frames(bytes: &[u8]) {
 }
 
 /// Reads a message from or to a client: the kind in the first byte, then the body. Encoding it again must give an
-/// equal message.
+/// equal message. Also reads the bytes as a context that may be bound to an epoch.
 pub fn client_messages(bytes: &[u8]) {
+    let (context, epoch) = unbind_context(&Bytes::copy_from_slice(bytes));
+    let bound = epoch.map(|epoch| bind_context(&context, epoch)).unwrap_or(context);
+    assert_eq!(&bound[..], bytes, "a context is bound as it was read");
     let Some(frame) = frame_of(bytes) else { return };
     if let Ok(message) = ClientRequest::read(&frame) {
         let put = put_with(|buffer| message.put(frame.request, buffer));

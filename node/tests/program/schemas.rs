@@ -33,6 +33,7 @@ fn all_commands_take_and_show_items() {
     snapshots::check_restore(&up, scratch.path());
     rules::check_lifecycle(&up);
     rules::check_passes_beside_a_paused_node(&up);
+    rules::check_that_a_stuck_pass_delays_no_other(&up);
     up.stop();
 }
 

@@ -97,3 +97,74 @@ impl Bucket {
         self.directory.keys.set(key_of(no_text), None).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use futures_util::future::{BoxFuture, pending, ready};
+    use quoit_protocol::{ClientRequest, ClientResponse, Key, KeyPage, Limits};
+    use quoit_ring::{HybridTime, TableId};
+    use quoit_session::{Answer, OperationError, Request};
+
+    use super::*;
+    use crate::{Answered, Cluster, Directory, Failed, Id, Tuning};
+
+    /// More than any pass works on at once.
+    const CHUNKS: u32 = 40;
+
+    fn keys() -> Vec<Key> {
+        let chunk = |number| ChunkId { upload: Id::default(), attempt: Id::default(), number };
+        (0..CHUNKS).map(chunk).map(ChunkId::key).collect()
+    }
+
+    /// Lists the chunks in every table. Counts all other requests, which fail.
+    #[derive(Debug, Default)]
+    struct Unreadable(AtomicU32);
+
+    impl Cluster for Unreadable {
+        fn perform(
+            &self,
+            request: Request,
+            _: Option<Level>,
+        ) -> BoxFuture<'static, Result<Answered, Failed>> {
+            if let ClientRequest::ExportKeys(_) = request.message() {
+                let page = KeyPage { time: HybridTime::ZERO, keys: keys(), after: None };
+                let answer = Answer::Other(ClientResponse::KeyPage(page));
+                return ready(Ok(Answered { answer, service: Default::default() })).boxed();
+            }
+            self.0.fetch_add(1, Ordering::Relaxed);
+            let error = OperationError::Timeout { trail: Default::default() };
+            ready(Err(Failed { error, change: None })).boxed()
+        }
+
+        fn sleep(&self, _: u64) -> BoxFuture<'static, ()> {
+            pending().boxed()
+        }
+
+        fn elapsed_ms(&self) -> u64 {
+            0
+        }
+
+        fn random(&self) -> u128 {
+            0
+        }
+    }
+
+    #[test]
+    fn conversion_and_tidying_try_every_chunk_although_earlier_ones_fail() {
+        let cluster = Arc::new(Unreadable::default());
+        let table = quoit_ring::Table::new(TableId(1), "b", Default::default());
+        let tuning = Tuning::of(&table, &Limits::default());
+        let directory = Directory::new(cluster.clone(), table.id, tuning, Default::default());
+        let bucket = Bucket::new(directory, Some(Code::ALL[0]));
+        let counts = Counts::default();
+        let check = |outcome: Option<Result<(), Error>>| {
+            assert!(matches!(outcome, Some(Err(Error::NotDone(_)))), "{outcome:?}");
+            assert_eq!(cluster.0.swap(0, Ordering::Relaxed), CHUNKS);
+        };
+        check(bucket.convert(Code::ALL[0], VnodeIndex(0), &counts).now_or_never());
+        check(bucket.remove_late_chunks(keys(), &counts).now_or_never());
+    }
+}

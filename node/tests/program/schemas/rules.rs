@@ -1,5 +1,7 @@
 //! The passes that apply rules: what fails costs only itself, and a rule that has ended deletes nothing.
 
+use std::time::Duration;
+
 use quoit_client::objects::{Attributes, BucketOptions, Multipart, Put};
 use quoit_client::rules::ExpiryPass;
 use quoit_client::{
@@ -9,7 +11,7 @@ use quoit_s3::lifecycle::{Pass, SETTING};
 
 use super::*;
 use crate::backup::client;
-use crate::cluster::signal;
+use crate::cluster::{LIMIT, signal};
 
 /// The nodes' own workers find nothing that is a day old. The passes of the test run at a later time.
 const RULES: &str = "<LifecycleConfiguration><Rule><Filter><Prefix></Prefix></Filter><Status>Enabled</Status>\
@@ -78,4 +80,37 @@ pub(super) fn check_passes_beside_a_paused_node(up: &Up) {
         }
     });
     run(up, "tables alter single --no-ttl-attribute");
+}
+
+/// Only the nodes make these passes. That of `stuck` cannot end without the paused node.
+pub(super) fn check_that_a_stuck_pass_delays_no_other(up: &Up) {
+    run(up, "tables create triple --key id:S");
+    run(up, "tables create stuck --key id:S --n 1");
+    let blocking = client(up);
+    let client = blocking.inner();
+    blocking.wait(async {
+        for name in ["stuck", "triple"] {
+            let table = client.table(name).await.expect("it exists");
+            let mut schema = table.schema().expect("it has one").clone();
+            schema.expiry_attribute = Some("ends".to_owned());
+            client.set_schema(table.definition().id, schema).await.expect("all are up");
+        }
+        let is_pending = || {
+            let record = client.record();
+            record
+                .table("triple")
+                .and_then(|it| it.schema.as_ref())
+                .is_some_and(|it| it.is_expiry_pending)
+        };
+        let end = async {
+            while is_pending() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                let _ = client.refresh_record().await;
+            }
+        };
+        signal("-STOP", up.nodes[2].1);
+        let ended = tokio::time::timeout(LIMIT, end).await;
+        signal("-CONT", up.nodes[2].1);
+        ended.expect("a majority of the replicas is up");
+    });
 }

@@ -107,3 +107,28 @@ fn set_expiry(state: &mut LaneState, feed: &Feed, first: u64, turn: &Turn<'_>) {
     }
     state.expires = state.expires.max(expires);
 }
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::WallTime;
+    use quoit_ring::tracking::{FeedOptions, TrackingChange};
+
+    use super::*;
+    use crate::turn::bench::{Bench, record};
+
+    #[test]
+    fn a_batch_from_clocks_that_were_a_year_ahead_keeps_no_later_one() {
+        let mut tracked = record(1, Vec::new());
+        let enable = [TrackingChange::EnableFeed(FeedOptions::default())];
+        tracked.change_tracking(tracked.tables[0].id, &enable, true, WallTime(0)).unwrap();
+        let feed = tracked.tables[0].feed().unwrap();
+        Bench::new(record(1, Vec::new())).call(|_, turn| {
+            let expires = corrected_time(turn).plus_ms(feed.retention_ms);
+            let mut state =
+                LaneState { expires: expires.plus_ms(365 * 86_400_000), ..LaneState::default() };
+            set_expiry(&mut state, feed, 7, turn);
+            assert_eq!(state.expires, expires);
+            assert_eq!(state.cuts, [Cut { feed: feed.id, first: 7, expires }]);
+        });
+    }
+}

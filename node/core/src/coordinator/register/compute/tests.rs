@@ -363,3 +363,36 @@ fn plain_writes_need_no_latest_state() {
     let first = ChangeName::of_dot(dot(20, 2));
     assert_eq!(next.set.fate(first, HybridTime(20)), ChangeFate::Done(HybridTime(21)));
 }
+
+#[test]
+fn a_release_keeps_a_value_whose_expiry_attribute_has_ended_since_the_prepare() {
+    let at = |ms| HybridTime::at(WallTime(ms));
+    let id = dot(15, 3);
+    let decision = DecisionKey { table: quoit_ring::TableId(2), id: bytes("i"), client: 0 };
+    let prepare = RegisterTask::Prepare(Box::new(PrepareTask {
+        owner: Try { id, decision, priority: id, coordinator: quoit_ring::NodeId(1) },
+        patience_ms: 1,
+        returns_old: [false; 2],
+        step: put("b"),
+    }));
+    let next = |basis: Basis<'_>, task| {
+        let mut computed =
+            basis.compute(&[waiting(basis.ballot.time.0, None, task)]).expect("known");
+        computed.next_state(&basis).expect("known").set
+    };
+    let before = state("a");
+    let held =
+        next(Basis { latest: Some(&before), expires: &|_| Some(at(50)), ..basis() }, prepare);
+    for (ended_ms, text) in [(40, Some("b")), (55, None)] {
+        let later = Basis {
+            latest: Some(&held),
+            ballot: dot(30, 2),
+            judged_at: at(60),
+            doubts_expiries_after: Some(WallTime(ended_ms)),
+            ..basis()
+        };
+        let released =
+            next(later, RegisterTask::Release { try_id: id, committed: Some(dot(20, 2)) });
+        assert_eq!(text_of(&released).as_deref(), text);
+    }
+}
