@@ -155,3 +155,45 @@ fn snapshot_name(time: BackupTime) -> SnapshotName {
 fn failed(error: &dyn std::error::Error) -> BackupError {
     BackupError::Snapshot(with_sources(error))
 }
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::WallTime;
+    use quoit_storage_files::tables::HeldTables;
+
+    use super::*;
+
+    /// A node with these data directories, and without a store.
+    struct Disks(Vec<PathBuf>);
+
+    impl Host for Disks {
+        fn data_directories(&self) -> Vec<PathBuf> {
+            self.0.clone()
+        }
+
+        fn now(&self) -> WallTime {
+            WallTime(0)
+        }
+
+        fn snapshot(&self, _: &Snapshots, _: SnapshotName, _: u64) -> Result<Duration, String> {
+            Err("there is no store".to_owned())
+        }
+
+        fn hold_tables(&self) -> Vec<HeldTables> {
+            Vec::new()
+        }
+    }
+
+    #[test]
+    fn a_waiting_part_is_found_and_discarded_after_the_order_of_the_disks_has_changed() {
+        let top = tempfile::tempdir().expect("a temporary directory");
+        let time = BackupTime(1_800_000_000);
+        let folder = top.path().join("a/backups").join(snapshot_name(time).to_string());
+        fs::create_dir_all(&folder).expect("ours");
+        let disks = Disks(vec![top.path().join("b"), top.path().join("a")]);
+        let spool = SnapshotSpool::new(&top.path().join("b/backups"), Arc::new(disks));
+        assert_eq!(spool.pending().expect("ours"), [time]);
+        spool.discard(time).expect("ours");
+        assert!(!folder.exists());
+    }
+}

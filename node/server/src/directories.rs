@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use quoit_core::{ConnectionId, DiskSpace};
+use quoit_core::{ConnectionId, DiskSpace, Event};
 use quoit_protocol::disks::{DataDirectory, DisksAction};
 use quoit_ring::{NodeId, ShardId};
 use tokio::sync::Notify;
@@ -24,6 +24,8 @@ pub struct DiskQuestion {
     pub request: u64,
     /// What the client asks for.
     pub action: DisksAction,
+    /// If the action succeeds, the core gets this event, and answers the client itself.
+    pub on_success: Option<Box<Event>>,
 }
 
 /// Why a node does not use a directory.

@@ -137,7 +137,7 @@ struct EventBatch {
     answers: Vec<Answers>,
     gossip: Vec<GossipEvent>,
     post: Vec<Vec<Post>>,
-    /// An event of a thread that makes a part of a snapshot.
+    /// An event of a thread that makes a part of a snapshot, or a request for a split that has passed its check.
     part: Option<Event>,
 }
 
@@ -295,7 +295,12 @@ impl EventLoop {
                         });
                         continue;
                     }
-                    Event::Client { connection, request, message, rights }
+                    let event = Event::Client { connection, request, message, rights };
+                    if let Some(question) = self.split_question(&event) {
+                        self.ask_about_disks(question, effects);
+                        continue;
+                    }
+                    event
                 }
                 Inbound::PeerConnected { node, version } => {
                     let shard = self.logged_shard();

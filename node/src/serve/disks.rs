@@ -128,11 +128,17 @@ impl DiskService {
         mut questions: Receiver<DiskQuestion>,
         answers: UnboundedSender<SnapshotAnswer>,
     ) {
-        while let Some(DiskQuestion { connection, request, action }) = questions.recv().await {
+        while let Some(question) = questions.recv().await {
+            let DiskQuestion { connection, request, action, on_success } = question;
             let service = self.clone();
             let Ok(message) = spawn_blocking(move || service.answer(&action)).await else { return };
+            let is_refused = matches!(message, ClientResponse::Failure(_));
+            let answer = match on_success.filter(|_| !is_refused) {
+                Some(event) => SnapshotAnswer::ToCore(*event),
+                None => SnapshotAnswer::ToClient(connection, request, message),
+            };
             // If the event loop has ended, nobody needs the answer.
-            let _ = answers.send(SnapshotAnswer::ToClient(connection, request, message));
+            let _ = answers.send(answer);
         }
     }
 

@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quoit_client::{Context, blocking};
+use quoit_client::{ClientBuilder, Context, blocking};
+use quoit_protocol::members::MembersChange;
+use quoit_ring::ShardCount;
 
 use crate::backup::{carry, client, fill, held};
 use crate::cluster::{Up, describe, serve, signal};
@@ -187,6 +189,7 @@ fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
     for (line, reason) in [(taken.as_str(), "UDP port"), ("mistake = 1", "would not start")] {
         fs::write(&config, right.replace("[node]\n", &format!("[node]\n{line}\n"))).expect("ours");
         up.fails(&["shards", "2", "--yes"], 2, reason);
+        assert!(refusal_of_unchecked_split(&up).contains(reason));
     }
     fs::write(&config, right).expect("ours");
     up.run(&["shards", "2", "--yes"]);
@@ -199,4 +202,13 @@ fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
             bytes.len() <= 2 << 20 && !String::from_utf8_lossy(&bytes).contains("before the split")
         );
     }
+}
+
+/// Asks for a split as the command of an earlier release does: without asking the members first.
+#[tokio::main(flavor = "current_thread")]
+async fn refusal_of_unchecked_split(up: &Up) -> String {
+    let builder = ClientBuilder::from_directory(up.client()).expect("ours");
+    let client = builder.connect().await.expect("it runs");
+    let change = MembersChange::Shards(ShardCount::at_most(2));
+    client.change_members(None, change).await.expect_err("it is refused").to_string()
 }

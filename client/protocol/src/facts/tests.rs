@@ -150,6 +150,10 @@ fn all_requests_have_the_listed_facts() {
             AskDisks { action: DisksAction::Balance }.into(),
             "7 Operate Never unknown Status balance_disks",
         ),
+        (
+            AskDisks { action: DisksAction::CheckSplit(quoit_ring::ShardCount::MAX) }.into(),
+            "8 Operate Never - Status -",
+        ),
         (access(AccessAction::Show).into(), "7 Operate Never - Status -"),
         (
             access(AccessAction::Change(Box::new(AccessChange::Forget(name())))).into(),

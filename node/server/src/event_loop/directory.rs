@@ -2,7 +2,10 @@
 
 use quoit_core::operation::not_done;
 use quoit_core::{DiskSpace, Effect, Effects, Event, Now};
-use quoit_protocol::FailureCode;
+use quoit_protocol::disks::DisksAction;
+use quoit_protocol::members::MembersChange;
+use quoit_protocol::rights::Need;
+use quoit_protocol::{ClientRequest, FailureCode};
 
 use super::EventLoop;
 use crate::directories::{DiskQuestion, Trouble};
@@ -68,6 +71,21 @@ impl EventLoop {
         let is_nearly_full = directories.all().iter().any(|it| directories.is_nearly_full(it));
         self.backups.set_disk_nearly_full(is_nearly_full);
         self.metrics.set_directories(directories);
+    }
+
+    /// The check that a request for a split must pass before the core gets the request. Clients of earlier releases ask no member.
+    pub(super) fn split_question(&self, event: &Event) -> Option<DiskQuestion> {
+        let Event::Client { connection, request, message, rights } = event else { return None };
+        let ClientRequest::ChangeMembers(asked) = message else { return None };
+        let MembersChange::Shards(count) = asked.change else { return None };
+        // The core refuses a client without the right. Only the first shard gets the outcome of a check.
+        let is_allowed = rights.refuse(Need::Operate).is_none();
+        (is_allowed && self.shard.is_first() && count > self.shard.count()).then(|| DiskQuestion {
+            connection: *connection,
+            request: *request,
+            action: DisksAction::CheckSplit(count),
+            on_success: Some(Box::new(event.clone())),
+        })
     }
 
     /// Passes an operator's request on to the program.

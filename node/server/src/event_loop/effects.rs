@@ -193,7 +193,8 @@ impl EventLoop {
                 effects.push(Effect::ToClient { connection, request, message: answer.into() });
             }
             Effect::Disks { connection, request, action } => {
-                self.ask_about_disks(DiskQuestion { connection, request, action }, effects);
+                let question = DiskQuestion { connection, request, action, on_success: None };
+                self.ask_about_disks(question, effects);
             }
             Effect::Snapshots { connection, request, action } => {
                 self.snapshots.ask(connection, request, action, self.core.record().is_some());
