@@ -110,9 +110,9 @@ pub(crate) async fn empty_document(call: &Call<'_>, root: &'static str) -> Outco
 pub(crate) async fn setting(call: &Call<'_>, name: &str, absent: Code) -> Outcome {
     call.client(Need::Read(&call.address.bucket)).await?;
     let text = call.readable().await?.setting(name);
-    Ok(Reply::of_xml(
-        text.ok_or_else(|| absent.with(format!("The bucket has no {name} configuration.")))?,
-    ))
+    let text =
+        text.ok_or_else(|| absent.with(format!("The bucket has no {name} configuration.")))?;
+    Ok(Reply::of_xml(&Document::revealed(text)))
 }
 
 /// Answers a request for a configuration that no bucket of Quoit can have.

@@ -46,6 +46,7 @@ enum Expiry {
 impl Rules {
     /// Reads a setting. One that cannot be read deletes nothing.
     pub(crate) fn parse(text: &str) -> Self {
+        let text = Document::revealed(text);
         Element::parse(text.as_bytes(), ROOT).and_then(|it| Self::read(&it)).unwrap_or_default()
     }
 
@@ -65,10 +66,15 @@ impl Rules {
         }
     }
 
+    /// The setting to store. Earlier releases refuse the expiry of old versions, and a rule without another action, so both are hidden.
     pub(crate) fn text(&self) -> String {
         let mut document = Document::new(ROOT);
         for rule in &self.0 {
-            document.element("Rule", |it| rule.write(it));
+            if rule.has_effect() {
+                document.element("Rule", |it| rule.write(it));
+            } else {
+                document.hidden(|hidden| _ = hidden.element("Rule", |it| rule.write(it)));
+            }
         }
         document.finish()
     }
@@ -154,18 +160,29 @@ impl Rule {
             }
             None => {}
         }
-        if !self.old_versions.is_empty() {
-            document.element(OLD_VERSIONS, |it| {
-                for (name, count) in &self.old_versions {
-                    it.text(name, count);
-                }
-            });
+        if !self.has_effect() {
+            self.write_old_versions(document);
+        } else if !self.old_versions.is_empty() {
+            document.hidden(|it| self.write_old_versions(it));
         }
         if let Some(days) = self.abort_days {
             document.element("AbortIncompleteMultipartUpload", |it| {
                 _ = it.text("DaysAfterInitiation", days)
             });
         }
+    }
+
+    fn write_old_versions(&self, document: &mut Document) {
+        document.element(OLD_VERSIONS, |it| {
+            for (name, count) in &self.old_versions {
+                it.text(name, count);
+            }
+        });
+    }
+
+    /// Whether the rule has an action beside the expiry of old versions.
+    fn has_effect(&self) -> bool {
+        self.expiry.is_some() || self.abort_days.is_some()
     }
 
     /// When an object expires by this rule.
@@ -245,6 +262,18 @@ mod tests {
     fn read(rule: &str) -> Result<Rules, Code> {
         let text = format!("<{ROOT}><Rule><Status>Enabled</Status>{rule}</Rule></{ROOT}>");
         Rules::read(&Element::parse(text.as_bytes(), ROOT).unwrap()).map_err(|it| it.code)
+    }
+
+    #[test]
+    fn earlier_releases_read_the_rules_without_the_expiry_of_old_versions() {
+        let plain = "<Filter/><Expiration><Days>3</Days></Expiration>";
+        let old = format!("<{OLD_VERSIONS}><NoncurrentDays>1</NoncurrentDays></{OLD_VERSIONS}>");
+        let second = "<Rule><ID>a quoit?&gt;</ID><Status>Enabled</Status><Filter/>";
+        let rules = read(&format!("{plain}{old}</Rule>{second}{old}")).unwrap();
+        let stored = rules.text();
+        assert_eq!(Rules::parse(&stored), rules);
+        let seen = Element::parse(stored.as_bytes(), ROOT).unwrap();
+        assert_eq!(Rules::read(&seen).unwrap(), read(plain).unwrap());
     }
 
     #[test]

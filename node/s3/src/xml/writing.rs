@@ -5,6 +5,9 @@ use std::fmt::{self, Display, Write};
 /// The beginning of each document.
 pub(crate) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+/// The ends of a processing instruction, which readers skip. No user's text has them, because `<` and `>` are escaped.
+const HIDDEN_START: &str = "<?quoit ";
+const HIDDEN_END: &str = " quoit?>";
 
 /// A document that is being written, without its declaration.
 #[derive(Debug)]
@@ -53,6 +56,19 @@ impl Document {
         fill(self);
         self.text.extend(["</", tag.split(' ').next().unwrap_or(tag), ">"]);
         self
+    }
+
+    /// Adds elements that only a reader of the [`Document::revealed`] text sees. For the parts of a stored setting that would make an
+    /// earlier release ignore the whole setting. Calls must not be nested.
+    pub(crate) fn hidden(&mut self, fill: impl FnOnce(&mut Self)) {
+        self.text.push_str(HIDDEN_START);
+        fill(self);
+        self.text.push_str(HIDDEN_END);
+    }
+
+    /// A stored document with its hidden elements as ordinary ones.
+    pub(crate) fn revealed(stored: &str) -> String {
+        stored.replace(HIDDEN_START, "").replace(HIDDEN_END, "")
     }
 
     /// Adds the one account that owns everything.
