@@ -21,7 +21,7 @@ use crate::address::{Address, Query};
 use crate::call::Call;
 use crate::checksum::is_of_some_bytes;
 use crate::error::{Code, Error, excerpt};
-use crate::host::{check_path_style, hosted};
+use crate::host::{check_path_style, resolve};
 use crate::operation::Operation;
 use crate::payload::Payload;
 use crate::reply::{Outcome, Reply};
@@ -66,11 +66,9 @@ impl S3 {
         gateway: &Gateway,
         progress: &mut Progress,
     ) -> Outcome {
-        let hosted = hosted(head, self.domain.as_deref());
-        let (address, query) = (
-            Address::of(head.uri.path(), &hosted)?,
-            Query::parse(head.uri.query().unwrap_or_default()),
-        );
+        let query = Query::parse(head.uri.query().unwrap_or_default());
+        let hosted = resolve(gateway, head, self.domain.as_deref(), &query).await?;
+        let address = Address::of(head.uri.path(), &hosted)?;
         if head.method == Method::OPTIONS {
             progress.name = Some("Preflight");
             let _permit = gateway.admit()?;

@@ -13,14 +13,36 @@ use crate::error::{Code, Error, excerpt};
 /// The domain that needs no setting. All names under it mean loopback (RFC 6761), so none can be that of a web site.
 const LOCAL_DOMAIN: &str = "localhost";
 
-/// What the host name of a request says. `domain` is in lower case.
+/// What the host name of a request says. A name under `localhost` may also be that of the endpoint, as `s3.localhost` is. So such a name
+/// stands for a bucket only if the bucket exists, or if the path makes no sense otherwise.
+pub(crate) async fn resolve(
+    gateway: &Gateway,
+    head: &Parts,
+    domain: Option<&str>,
+    query: &Query,
+) -> Result<Hosted, Error> {
+    let configured = hosted(head, domain);
+    if configured != Hosted::Elsewhere {
+        return Ok(configured);
+    }
+    let Hosted::Bucket(bucket) = hosted(head, Some(LOCAL_DOMAIN)) else {
+        return Ok(Hosted::Elsewhere);
+    };
+    let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
+    let exists = record.table(&bucket).is_some_and(|it| it.is_bucket());
+    let is_path_enough = Address::of(head.uri.path(), &Hosted::Elsewhere)
+        .is_ok_and(|address| !is_path_too_short(&head.method, &address, query));
+    Ok(if exists || !is_path_enough { Hosted::Bucket(bucket) } else { Hosted::Elsewhere })
+}
+
+/// Where the host name of a request lies in a domain, which is in lower case.
 pub(crate) fn hosted(head: &Parts, domain: Option<&str>) -> Hosted {
     let name = name_of(head);
     let under = |domain: &str| match name.strip_suffix(domain)? {
         "" => Some(Hosted::Domain),
         rest => Some(Hosted::Bucket(rest.strip_suffix('.')?.to_owned())),
     };
-    domain.and_then(under).or_else(|| under(LOCAL_DOMAIN)).unwrap_or(Hosted::Elsewhere)
+    domain.and_then(under).unwrap_or(Hosted::Elsewhere)
 }
 
 /// Refuses a request whose host is under no known domain, and evidently names a bucket. The first folder of its key would be taken for
@@ -66,7 +88,7 @@ pub(crate) fn url_of(head: &Parts, is_encrypted: bool) -> String {
 /// Whether the path lacks a bucket or a key that the operation needs. Some SDKs name the operation in `x-id`.
 fn is_path_too_short(method: &Method, address: &Address, query: &Query) -> bool {
     if address.bucket.is_empty() {
-        return !method.is_safe() || query.has("list-type");
+        return *method != Method::GET || query.has("list-type") || query.has("location");
     }
     address.key.is_empty() && query.get("x-id").is_some_and(|it| it.ends_with("Object"))
 }

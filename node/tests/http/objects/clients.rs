@@ -23,6 +23,7 @@ pub(super) async fn what_quoit_lacks_is_answered_as_by_s3(s3: &S3) {
     s3.done("PUT", "/photos?lifecycle", &[], rules).await;
     let stored = s3.done("GET", "/photos?lifecycle", &[], b"").await;
     assert_eq!(texts(&stored, "NoncurrentDays"), ["3"]);
+    assert!(!String::from_utf8_lossy(&stored.body).contains("<?quoit"));
     assert!(texts(&stored, "Expiration").is_empty());
 }
 
@@ -71,7 +72,8 @@ pub(super) async fn a_bucket_in_the_host_name_is_reached_or_refused(s3: &S3) {
         assert!(texts(&refusal, "Message").concat().contains("[s3] domain"), "{refusal:?}");
     }
     assert_eq!(s3.error("GET", "/logs/hosted", &[], b"").await, "404 NoSuchKey");
-    for host in ["other.test", "photos.other.test"] {
+    assert_eq!(s3.ask("HEAD", "/", &[("host", "absent.localhost")], b"").await.status, 404);
+    for host in ["s3.localhost", "other.test", "photos.other.test"] {
         s3.done("GET", "/photos/logs/hosted", &[("host", host)], b"").await;
     }
 }
