@@ -128,7 +128,7 @@ impl Worker {
             maintained: false,
             syncs_soon: false,
             poisoned: false,
-            shedding: Shedding::default(),
+            shedding: Shedding::eager(),
             shed_at: Instant(0),
         };
         Ok((worker, recovered, opened.report.damage))

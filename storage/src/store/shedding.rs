@@ -44,11 +44,22 @@ pub struct Shedding {
     pass: Option<Bytes>,
     /// The first leaf of the next sample.
     sample_leaf: usize,
+    /// See [`Shedding::eager`].
+    is_eager: bool,
+}
+
+impl Shedding {
+    /// A shedding for which every expired byte is worth a write. For simulations, whose values are short.
+    pub fn eager() -> Self {
+        Self { is_eager: true, ..Self::default() }
+    }
 }
 
 /// What a step has read.
 #[derive(Default)]
 struct Search {
+    /// Minimum size of the expired values of a key in `keys`.
+    key_bytes_min: usize,
     keys: Vec<StoredKey>,
     expired_bytes: usize,
     /// The size of all keys and values, with the out-of-line values.
@@ -66,31 +77,34 @@ impl Writer {
         if expired.tables.is_empty() || self.check_writable().is_err() {
             return false;
         }
+        let bytes_min = if shedding.is_eager { 1 } else { KEY_BYTES_MIN };
         if let Some(from) = &shedding.pass {
-            let Search { keys, next, .. } = self.search_expired(from, expired);
+            let Search { keys, next, .. } = self.search_expired(from, expired, bytes_min);
             keys.into_iter().for_each(|key| self.shed(key, expired));
             shedding.pass = next;
         } else {
-            let sample = self.search_expired(&leaf_range(shedding.sample_leaf).0, expired);
+            let sample =
+                self.search_expired(&leaf_range(shedding.sample_leaf).0, expired, bytes_min);
             // A single partition may have all values, before the leaves of nearly all samples.
             shedding.sample_leaf = match sample.entries {
                 0 => 0,
                 _ => (shedding.sample_leaf + SAMPLE_STRIDE) % LEAVES,
             };
             let is_much = sample.expired_bytes >= sample.data_bytes / MUCH_DIVISOR;
-            let is_due = !sample.keys.is_empty() && (is_much || !self.has_room());
+            let is_due =
+                !sample.keys.is_empty() && (is_much || shedding.is_eager || !self.has_room());
             shedding.pass = is_due.then(|| leaf_range(0).0);
         }
         shedding.pass.is_some()
     }
 
-    fn search_expired(&self, from: &Bytes, expired: &Expired) -> Search {
+    fn search_expired(&self, from: &Bytes, expired: &Expired, key_bytes_min: usize) -> Search {
         let ids: Vec<TableId> = expired.tables.iter().map(|(id, _)| *id).collect();
         let scope = Scope::Tables(&ids);
         let leaves = (leaf_of(token_of(from))..LEAVES).step_by(WINDOW_LEAVES).flat_map(|first| {
             self.digests.collectible(first..LEAVES.min(first + WINDOW_LEAVES), HybridTime(u64::MAX))
         });
-        let mut search = Search::default();
+        let mut search = Search { key_bytes_min, ..Search::default() };
         for (leaf, _) in leaves {
             let (first, end) = leaf_range(leaf);
             let first = first.max(from.clone());
@@ -148,7 +162,7 @@ impl Search {
         let value_bytes = held.set.value_bytes();
         let expired_bytes = value_bytes - held.set.with_traces(until).value_bytes();
         self.data_bytes += key.bytes().len() + value_bytes;
-        if expired_bytes >= KEY_BYTES_MIN {
+        if expired_bytes >= self.key_bytes_min {
             self.expired_bytes += expired_bytes;
             self.keys.push(key);
         }
