@@ -38,3 +38,30 @@ impl SiblingSet {
         self
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::ConflictPolicy;
+
+    use super::super::{Actor, Dot};
+    use super::*;
+
+    #[test]
+    fn a_trace_wins_against_its_value_and_against_no_later_one() {
+        let value = |time| {
+            let dot = Dot { time: HybridTime(time), actor: Actor(1) };
+            let content = Content::OutOfLine { length: 1 << 20, checksum: 7 };
+            SiblingSet::of(Version::new(dot, content, Some(HybridTime(20))))
+        };
+        assert_eq!(value(10).with_traces(HybridTime(19)), value(10));
+        assert_eq!(value(30).with_traces(HybridTime(20)), value(30), "written after that time");
+        let trace = value(10).with_traces(HybridTime(20));
+        assert!(trace.versions()[0].is_trace());
+        for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+            for (other, merged) in [(value(10), trace.clone()), (value(11), value(11))] {
+                assert_eq!(trace.merge(&other, policy), merged);
+                assert_eq!(other.merge(&trace, policy), merged);
+            }
+        }
+    }
+}

@@ -270,7 +270,53 @@ fn steady_families(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex, mpsc};
+    use std::{fs, thread};
+
+    use quoit_ring::{HybridTime, Token};
+    use quoit_storage::engine::{Change, Sequence};
+    use quoit_storage::layout::StoredKey;
+    use quoit_storage::store::{self, Found, StoreOptions};
+    use quoit_storage::twin::disk::TwinDisk;
+    use quoit_storage::version::{Actor, Dot};
+    use quoit_storage_files::tables::{Tables, TablesOptions};
+
+    use super::super::writer::{Work, WriterCommand};
     use super::*;
+
+    #[test]
+    fn a_reclaim_begins_although_a_read_has_met_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tables");
+        let tables = Arc::new(Tables::open(&path, TablesOptions::default()).unwrap().0);
+        let options = StoreOptions { segment_bytes: 64 << 10, ..StoreOptions::default() };
+        let opened =
+            store::open(Arc::new(TwinDisk::new(1)), tables.clone(), options, None, 7).unwrap();
+        let removed = StoredKey::new(Token(1), TableId(1), b"k", b"").unwrap();
+        let large = removed.value_key(Dot { time: HybridTime(1), actor: Actor(1) });
+        let changes = vec![
+            Change { key: removed.bytes().clone(), value: None },
+            Change { key: large.bytes().clone(), value: Some(vec![7_u8; 2 << 20].into()) },
+        ];
+        tables.insert(changes, Sequence(tables.highest_sequence().0 + 1)).unwrap();
+        tables.rotate();
+        tables.flush().unwrap();
+        let files = fs::read_dir(path.join("tables")).unwrap().map(|it| it.unwrap().path());
+        let blob = files.max_by_key(|file| fs::metadata(file).unwrap().len()).unwrap();
+        fs::write(blob, vec![0_u8; 2 << 20]).unwrap();
+        assert_eq!(opened.reader.read(&large), Found::Unreadable);
+        assert!(opened.reader.figures().damage.is_some());
+
+        let (writes, incoming) = mpsc::channel::<Work>();
+        thread::spawn(move || {
+            if let Ok(Work::Command(WriterCommand::CloseMemory(closed))) = incoming.recv() {
+                closed.send(Ok(Sequence(1))).unwrap();
+            }
+        });
+        let freezer = Freezer::new(Arc::new(Mutex::new(Some(writes))), opened.maintainer, tables);
+        ReclaimTrigger::new(opened.reader).begin_if_due(&freezer).unwrap();
+        assert!(matches!(freezer.tables().reclaim(), Reclaim::Running(FamilyId::Shared, _)));
+    }
 
     #[test]
     fn a_reclaim_is_due_once_a_tenth_of_the_bytes_or_entries_has_gone() {

@@ -44,8 +44,17 @@ pub(super) fn save(
     directory: &Path,
     list: &FileList,
 ) -> Result<(), SaveError> {
+    save_within(operations, directory, list, LIST_BYTES_MAX)
+}
+
+fn save_within(
+    operations: &dyn FileOperations,
+    directory: &Path,
+    list: &FileList,
+    bytes_max: u64,
+) -> Result<(), SaveError> {
     let (bytes, paths) = (list.encode(), COPIES.map(|name| directory.join(name)));
-    if bytes.len() as u64 > LIST_BYTES_MAX {
+    if bytes.len() as u64 > bytes_max {
         let reason = "the file list would be too long to be read again: use more shards or nodes";
         return Err(SaveError::Unchanged(io::Error::other(reason)));
     }
@@ -103,5 +112,26 @@ impl Loaded {
         tracing::warn!(file = %stale.display(), "a copy of the file list is outdated or damaged; writing it again");
         // A full disk must not prevent the start. The next save makes a second copy again.
         save(operations, directory, &self.list).or_else(|_| remove(operations, stale))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::file_operations::FileSystem;
+
+    #[test]
+    fn a_list_that_is_too_long_to_be_read_is_not_saved() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut list = FileList::default();
+        let saved = list.encode();
+        let bytes_max = saved.len() as u64;
+        save_within(&FileSystem, directory.path(), &list, bytes_max).unwrap();
+        list.add_family(quoit_ring::TableId(1));
+        let refused = save_within(&FileSystem, directory.path(), &list, bytes_max);
+        assert!(matches!(refused, Err(SaveError::Unchanged(_))));
+        for name in COPIES {
+            assert_eq!(std::fs::read(directory.path().join(name)).unwrap(), saved);
+        }
     }
 }
