@@ -226,9 +226,10 @@ impl Scrub {
         }
         let (waiting, places) = (self.damaged.keys.len() - lost.len(), self.damaged_places());
         if waiting > 0 || places > 0 {
+            let advice = self.damaged.advice(cluster).unwrap_or_default();
             problems.push(format!(
                 "the scrub has found damage: {waiting} keys are being rebuilt from the other replicas, and \
-                 blocks in {places} places of the tables cannot be read (`quoit scrub status`)"
+                 blocks in {places} places of the tables cannot be read (`quoit scrub status`){advice}"
             ));
         }
         problems
@@ -525,6 +526,15 @@ mod tests {
         let errors = ReadErrors { count: 1, last: "too many open files".to_owned() };
         assert!(scrub.read_problem(&errors, bench.now()).is_some());
         assert_eq!(scrub.read_problem(&errors, bench.now().plus_ms(READ_ERROR_MS)), None);
+    }
+
+    #[test]
+    fn the_status_names_the_table_of_a_key_that_waits_for_its_rebuild() {
+        let bench = Bench::new(record(1, Vec::new()));
+        let mut scrub = Scrub::new(ScrubState::default(), bench.now());
+        let key = StoredKey::new(quoit_ring::Token(7), quoit_ring::TableId(1), b"k", b"").unwrap();
+        scrub.damaged.add(vec![key], bench.now());
+        assert!(scrub.problems(&bench.cluster)[0].contains("table t in vnode 0"));
     }
 
     #[test]

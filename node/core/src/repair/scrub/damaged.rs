@@ -87,6 +87,22 @@ impl DamagedKeys {
         self.keys.keys().filter_map(lost).collect()
     }
 
+    /// Where a key waits for the other replicas, and what to do if they have lost it too: the end of a text for `quoit status`.
+    pub(super) fn advice(&self, cluster: &Cluster) -> Option<String> {
+        let record = cluster.consensus.current()?;
+        self.keys.keys().find_map(|key| {
+            let table = record.table_by_id(key.table())?;
+            let vnode = record.vnodes.vnode_of(key.token());
+            (record.primaries(vnode, table.placement()).count() > 1).then(|| {
+                format!(
+                    "; one key is of table {} in vnode {}: if it stays while all replicas are up, too many of them have lost it, \
+                     and backups may be incomplete until it is written again or deleted",
+                    table.name, vnode.0
+                )
+            })
+        })
+    }
+
     /// Deletes the lost keys of a virtual node, or of all. The store keeps a key that is intact again.
     pub(crate) fn give_up(&mut self, vnode: Option<VnodeIndex>, turn: &mut Turn<'_>) {
         let Some(record) = turn.cluster.consensus.current() else { return };
