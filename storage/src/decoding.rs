@@ -13,7 +13,7 @@ use crate::compaction::{
 };
 use crate::disk::Disk;
 use crate::engine::Sequence;
-use crate::file_list::{FamilyId, FileList, Pointer};
+use crate::file_list::{FamilyId, FileList, Pointer, suspects};
 use crate::layout::{StoredKey, rows_prefix};
 use crate::log::{Log, LogError, LogOptions, RecoveredEntry};
 use crate::small_file::{self, SmallFile, SmallFileError};
@@ -87,8 +87,11 @@ fn check_plain(key: &StoredKey) {
 }
 
 /// Checks the decoding of a file list, after a checksum was added. Compactions of what decodes must make progress.
-/// Also checks the decoding of a pointer into a blob file.
+/// Also checks the decoding of a pointer into a blob file, and of the note of suspects.
 pub fn file_lists(bytes: &[u8]) {
+    if let Some(numbers) = suspects::decode(bytes) {
+        assert_eq!(suspects::encode(numbers), bytes, "the note is canonical");
+    }
     assert!(Pointer::decode(bytes).is_none_or(|it| it.encode() == bytes), "a pointer is canonical");
     let sealed = [bytes, &xxhash_rust::xxh3::xxh3_64(bytes).to_le_bytes()].concat();
     let Ok(mut list) = FileList::decode(&sealed) else { return };

@@ -11,6 +11,7 @@ mod blobs;
 mod border;
 mod encoding;
 mod family;
+pub mod suspects;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -303,3 +303,18 @@ fn store(snapshot: &str, hold: Option<Epoch>, turn: &mut Turn<'_>) -> Step {
         .push(Effect::Part { snapshot: snapshot.to_owned(), step: PartStep::Store { hold } });
     Step::Done(hold)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::turn::bench::{Bench, OWN, record};
+
+    #[test]
+    fn no_hold_waits_for_the_proposal_of_a_member_whose_first_shard_is_stopped() {
+        let mut bench = Bench::new(record(1, Vec::new()));
+        let nodes = BTreeSet::from([NodeId(1), OWN]);
+        assert!(!bench.call(|_, turn| goes_first(&nodes, turn)));
+        bench.cluster.liveness.set_stopped(NodeId(1), true);
+        assert!(bench.call(|_, turn| goes_first(&nodes, turn)));
+    }
+}

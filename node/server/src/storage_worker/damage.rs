@@ -198,3 +198,77 @@ fn warn(error: &RepairError) {
         %error, "cannot verify or repair a part of the tables; trying again later"
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, ShardCount, TableId, Token};
+    use quoit_storage::store::{self, Change, Durability, FallbackWrite, Mutation, StoreOptions};
+    use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
+    use quoit_storage_files::disk::FileDisk;
+    use quoit_storage_files::tables::{Tables, TablesOptions};
+
+    use super::*;
+    use crate::clock::Clock;
+    use crate::metrics::Metrics;
+    use crate::storage_worker::{Parts, StorageWorker};
+
+    /// Starts the threads of a store that keeps one write for another node.
+    fn start_fallback(directory: &Path) -> StorageWorker {
+        let disk = Arc::new(FileDisk::open(directory).unwrap());
+        let tables = Tables::open(&directory.join("tables"), TablesOptions::default()).unwrap().0;
+        let tables = Arc::new(tables);
+        let options = StoreOptions { segment_bytes: 64 << 10, ..StoreOptions::default() };
+        let mut opened = store::open(disk, tables.clone(), options, None, 5).unwrap();
+        let dot = Dot { time: HybridTime(1), actor: Actor(1) };
+        let set = SiblingSet::of(Version::new(dot, Content::Tombstone, None));
+        let mutation = Mutation {
+            key: StoredKey::new(Token(7), TableId(1), b"k", b"").unwrap(),
+            placement: Placement::new(3),
+            policy: ConflictPolicy::Latest,
+            change: Change::Merge { set, rebuild: false, authority: None },
+            values: Vec::new(),
+        };
+        let write = FallbackWrite { primary: NodeId(2), time: dot.time, mutation };
+        assert!(opened.writer.write_as_fallback(write).1.is_some());
+        opened.writer.commit().unwrap();
+        let parts = Parts {
+            shards: ShardCount::ONE,
+            writer: opened.writer,
+            reader: opened.reader,
+            maintainer: opened.maintainer,
+            tables,
+            durability: Durability::Group,
+            periodic_interval: Duration::from_secs(1),
+            poll_us: 0,
+            waiting_bytes_max: 1 << 20,
+            scan_bytes_max: 1 << 30,
+            metrics: Metrics::new(),
+            clock: Clock::new(0),
+        };
+        StorageWorker::start(parts).unwrap().0
+    }
+
+    #[test]
+    fn a_file_that_an_upload_reports_is_repaired_and_lost_hints_start_the_node_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let worker = start_fallback(directory.path());
+        let held = worker.freezer.freeze().unwrap().tables;
+        let file = &held.tables[0];
+        let path = held.directory.join(&file.name);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[50] ^= 1;
+        fs::write(path, bytes).unwrap();
+        worker.freezer.tables().doubt_files(|it| it == file.checksum);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !worker.findings().needs_restart() {
+            assert!(Instant::now() < deadline, "the block stays");
+            worker.decide_removal(0, |_| true);
+            std::thread::yield_now();
+        }
+        assert!(!worker.freezer.tables().hold().tables.contains(file));
+        worker.stop();
+    }
+}

@@ -151,3 +151,20 @@ fn a_restarted_scrub_continues_where_it_was() {
     assert!(scrub(&mut world, node(1)).ended_ms >= ended_ms);
     world.end();
 }
+
+#[test]
+fn the_refill_of_a_block_waits_for_no_regular_exchange() {
+    fn rarely(config: &mut CoreConfig) {
+        config.repair_interval_ms = 600_000;
+    }
+    let mut world = World::with(1, 3, rarely);
+    world.form();
+    let table = world.table("t", options(ConflictPolicy::Latest));
+    world.put(node(1), table, put("a", "v")).expect("all are up");
+    // The first exchanges follow soon after the start.
+    world.run_ms(20_000);
+    world.give_up(node(3), table, "a");
+    world.run_ms(5_000);
+    assert_eq!(world.distrusted(node(3)), 0);
+    assert!(is_whole(&mut world, table, &["a"]));
+}

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use lsm_tree::{InternalValue, ValueType};
-use quoit_storage::file_list::{Family, FileList, Piece};
+use quoit_storage::file_list::{Family, FileList, Piece, suspects as note};
 use quoit_storage::layout::{StoredKey, is_value_key};
 use quoit_storage::stored::seems_incomplete;
 
@@ -21,8 +21,6 @@ use super::{Tables, marker};
 
 /// Earlier releases delete a file with this prefix when they open the tables. They would not keep the note up to date.
 pub(super) const NOTE_FILE: &str = ".tmp-suspects";
-/// The first byte of the note. The numbers of the files follow, each as a little-endian u64, and then the checksum.
-const FORMAT: u8 = 1;
 
 /// The keys of a file that may lack data; `None` until the file is inspected.
 pub(super) type Findings = Option<Arc<[StoredKey]>>;
@@ -152,12 +150,11 @@ pub(super) fn is_suspicious(entry: &InternalValue) -> bool {
 }
 
 fn encode(numbers: impl Iterator<Item = u64>) -> Vec<u8> {
-    marker::sealed([FORMAT].into_iter().chain(numbers.flat_map(u64::to_le_bytes)).collect())
+    marker::sealed(note::encode(numbers))
 }
 
 fn decode(bytes: &[u8]) -> Option<BTreeSet<u64>> {
-    let numbers = marker::unsealed(bytes)?.strip_prefix(&[FORMAT])?;
-    numbers.chunks(size_of::<u64>()).map(|it| it.try_into().ok().map(u64::from_le_bytes)).collect()
+    note::decode(marker::unsealed(bytes)?)
 }
 
 #[cfg(test)]

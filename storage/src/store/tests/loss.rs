@@ -169,7 +169,7 @@ fn a_loss_of_known_keys_does_not_limit_one_of_unknown_extent() {
 }
 
 #[test]
-fn data_for_other_nodes_is_not_given_up() {
+fn no_other_replica_holds_the_data_for_other_nodes() {
     let hint = key(0).hint(HintKind::StandIn, NodeId(2), HybridTime(5));
     assert!(is_held_by_others(&[at(0), at(6)]));
     assert!(!is_held_by_others(&[at(0), key(6).bytes().clone()..hint.bytes().clone()]));

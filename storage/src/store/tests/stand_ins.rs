@@ -198,3 +198,14 @@ fn an_actor_whose_dot_was_damaged_makes_no_more_dots_as_a_fallback() {
         assert!(!codec::decode(&set).unwrap().vector().has_seen(lost));
     }
 }
+
+#[test]
+fn the_loss_of_a_block_with_kept_writes_retires_their_actor() {
+    let (mut rig, key) = (rig(), siblings_key());
+    assert!(is_merged(&take(&mut rig, 5, write(&key, 3, "v")).0));
+    let first = key.stand_in_for(PRIMARY).bytes().clone();
+    let lost = first.clone()..Bytes::from([&first[..], &[0]].concat());
+    rig.writer.distrust_ranges(&[lost]);
+    rig.writer.commit().unwrap();
+    assert!(matches!(take(&mut rig, 6, write(&key, 4, "w")).0, MutationOutcome::Refused(_)));
+}
