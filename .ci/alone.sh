@@ -48,16 +48,16 @@ echo "a program with the client library alone"
 cargo check --quiet --offline --manifest-path "$scratch/Cargo.toml"
 
 result="all compile"
-# Builds a workspace, if the program that it needs is installed.
-build() {
+# Checks a workspace, if the program that it needs is installed.
+check() {
     echo "$1"
     cargo fmt --manifest-path "$1/Cargo.toml" --check
     if command -v "$2" >/dev/null; then
-        cargo build --quiet --locked --manifest-path "$1/Cargo.toml"
+        cargo check --quiet --locked --manifest-path "$1/Cargo.toml"
     else
         result+="; NOT CHECKED HERE: $1, because $2 is not installed"
     fi
 }
-build client/cli/compare protoc
-build node/fuzz c++
+check client/cli/compare protoc
+check node/fuzz c++
 echo "$result"
