@@ -224,7 +224,7 @@ async fn check_costs_of_writes(sdk: &Sdk<'_>) {
 }
 
 pub(super) async fn are_added_to_tables_with_items_by_any_client(sdk: &Sdk<'_>) {
-    // No write could give an item this key once the index exists.
+    // No write could give an item this key once the index exists, so the item gets no entry.
     let long = with(
         part_of(&score("cy", 0), &["id", "day"]),
         json!({ "note": { "S": "x".repeat(3_000) } }),
@@ -263,7 +263,7 @@ pub(super) async fn are_added_to_tables_with_items_by_any_client(sdk: &Sdk<'_>) 
         &with(native.clone(), index("by-day", &["day"], json!({ "ProjectionType": "ALL" }))),
         native
     );
-    for (name, limit, count) in [("by-note", 1, 13), ("by-day", 100, 14)] {
+    for (name, limit, count) in [("by-note", 1, 12), ("by-day", 100, 14)] {
         let whole = json!({ "TableName": TABLE, "IndexName": name });
         sdk.until_all("Scan", whole.clone(), |page| page["Count"] == count).await;
         let scan = with(whole, json!({ "Limit": limit }));
