@@ -15,7 +15,7 @@ mod circles;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 31] = [
+const ARROWS: [(&str, &str, &[&str]); 32] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -100,6 +100,7 @@ const ARROWS: [(&str, &str, &[&str]); 31] = [
     ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
     ("quoit-dynamodb", "node/dynamodb", &["quoit-client", "quoit-items", "quoit-gateway"]),
     ("quoit-s3", "node/s3", &["quoit-client", "quoit-signature", "quoit-gateway"]),
+    ("quoit-features", "node/features", &[]),
     (
         "quoit-node",
         "node",
