@@ -1,17 +1,19 @@
-//! Passes the commit that is being built to the program, for `quoit --version`.
+//! Tells the program how it is built, for `quoit --version`.
 
 use std::path::Path;
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    // Each new commit would compile this package again, and all tests that use it.
-    let is_for_users = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let commit = match is_for_users {
-        true => commit().unwrap_or_else(|| "unknown commit".to_owned()),
-        false => "debug build".to_owned(),
+    println!("cargo::rustc-check-cfg=cfg(not_optimised)");
+    let build = if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
+        println!("cargo::rustc-cfg=not_optimised");
+        // It names no commit, because each new one would compile this package again, and all tests that use it.
+        "not optimised: for full speed, use `cargo run --release`".to_owned()
+    } else {
+        commit().unwrap_or_else(|| "unknown commit".to_owned())
     };
-    println!("cargo::rustc-env=BUILT_COMMIT={commit}");
+    println!("cargo::rustc-env=BUILD={build}");
 }
 
 /// `None` without git, and for sources that are not in a repository of their own.

@@ -44,7 +44,7 @@ use crate::up_command::{UpArguments, up};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What `--version` prints after the name.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILT_COMMIT"), ")");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD"), ")");
 /// The default directory of `quoit up`. The client's commands also look for a cluster there.
 const UP_DIRECTORY: &str = "quoit-data";
 
@@ -92,6 +92,14 @@ enum Command {
 }
 
 impl Command {
+    /// Whether people judge Quoit's speed by the command.
+    fn shows_speed(&self) -> bool {
+        match self {
+            Self::Bench(options) => !options.is_worker(),
+            other => matches!(other, Self::Up(_)),
+        }
+    }
+
     /// Whether the command connects to a cluster with the credentials of a client.
     fn is_client(&self) -> bool {
         !matches!(
@@ -181,6 +189,9 @@ fn main() -> ExitCode {
     set_modes_of_new_files(&arguments.command);
     quoit_node::descriptors::raise_limit();
     suggest_this_program(&arguments.command);
+    if cfg!(not_optimised) && arguments.command.shows_speed() {
+        note(concat!("this build is ", env!("BUILD")));
+    }
     if arguments.command.is_client()
         && let Err(error) = ca::identify(&mut arguments.connection)
     {

@@ -198,6 +198,11 @@ pub(crate) enum BenchAction {
 }
 
 impl BenchArguments {
+    /// Whether another `quoit bench` has started this one.
+    pub fn is_worker(&self) -> bool {
+        matches!(self.action, Some(BenchAction::Worker { .. }))
+    }
+
     /// Returns the number of threads of the runtime.
     pub(crate) fn threads(&self) -> usize {
         match &self.action {
