@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Compiles what a build of the whole workspace does not cover:
-# - each published package alone, and a program outside the workspace whose only dependency is the client library. In
+# - each published package alone, and a program outside the workspace that uses only the client library. In
 #   the workspace, other packages turn on features of dependencies, and hide those that a package fails to name;
 # - the comparison and the fuzz targets, which are workspaces of their own.
 #
@@ -12,9 +12,9 @@ cd "$top"
 scratch="$(mktemp -d)"
 trap 'rm -rf "$scratch"' EXIT
 
-# A folder of its own, so that this can run beside other builds. Nothing here is run, so nothing is optimised.
-CARGO_TARGET_DIR="$(realpath -m "${CARGO_TARGET_DIR:-target}")/alone"
-export CARGO_TARGET_DIR CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# With the folder and the profile of the workspace, and with `quoit-features`, most dependencies are compiled already.
+CARGO_TARGET_DIR="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
+export CARGO_TARGET_DIR CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG=false
 
 mapfile -t members < <(cargo tree --workspace --depth 0 --prefix none | sed -n 's/ v.* (\(.*\))$/ \1/p')
 [ "${#members[@]}" -gt 0 ]
@@ -22,7 +22,7 @@ for member in "${members[@]}"; do
     read -r package folder <<<"$member"
     if ! grep -qx 'publish = false' "$folder/Cargo.toml"; then
         echo "$package alone"
-        cargo check --quiet --locked --package "$package"
+        cargo check --quiet --locked --package "$package" --package quoit-features --no-default-features
     fi
 done
 
@@ -34,6 +34,7 @@ edition = "2024"
 
 [dependencies]
 quoit-client = { path = "$top/client" }
+quoit-features = { path = "$top/node/features", default-features = false }
 TOML
 cat >"$scratch/src/main.rs" <<'RUST'
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -9,9 +9,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-#[path = "architecture/circles.rs"]
+mod builds;
 mod circles;
-#[path = "architecture/source.rs"]
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
@@ -128,6 +127,7 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
             "quoit-http",
             "quoit-dynamodb",
             "quoit-s3",
+            "quoit-sandbox",
         ],
     ),
     (
@@ -140,6 +140,7 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
             "quoit-client",
             "quoit-volumes",
             "quoit-planted",
+            "quoit-sandbox",
         ],
     ),
     (
