@@ -90,6 +90,14 @@ impl Bug {
         Ok(bug)
     }
 
+    /// The text of a bug's file with another first seed in one entry of `simulator`; `None` if it has no such entry.
+    pub(crate) fn with_seed(text: &str, entry: usize, seed: u64) -> Option<String> {
+        let file = toml::de::DeTable::parse(text).ok()?.into_inner();
+        let entries = file.get("found_by")?.get_ref().get("simulator")?.get_ref();
+        let place = entries.get(entry)?.get_ref().get("from")?.span();
+        Some(format!("{}{seed}{}", &text[..place.start], &text[place.end..]))
+    }
+
     /// The name of the bug's file in `bugs/`.
     pub fn file_name(&self) -> String {
         let mut name = String::new();
@@ -133,6 +141,17 @@ mod tests {
         after = "if must_sync"
         insert = " && !PLANTED"
     "#;
+
+    #[test]
+    fn a_new_seed_changes_nothing_else_in_the_file() {
+        let text = |seed| {
+            format!(
+                "# from = 1\n[found_by]\nsimulator = [{{ from = 1 }},\n  {{ from = {seed}, step = 1 }}]"
+            )
+        };
+        assert_eq!(Bug::with_seed(&text("1_000"), 1, 77), Some(text("77")));
+        assert_eq!(Bug::with_seed(&text("1"), 2, 77), None);
+    }
 
     #[test]
     fn a_malformed_file_is_refused_with_advice() {

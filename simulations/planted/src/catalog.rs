@@ -9,6 +9,7 @@ use serde::Deserialize;
 use crate::bug::Bug;
 use crate::edit::{self, Edit, Splice};
 use crate::scenario::TestProgram;
+use crate::search::LaterSeed;
 
 /// Paths from the top of the workspace.
 const BUGS: &str = "simulations/planted/bugs";
@@ -97,6 +98,20 @@ impl Catalog {
             let known = self.bugs.iter().map(|bug| bug.name.clone()).collect();
             CatalogError::Unknown { name: name.to_owned(), known }
         })
+    }
+
+    /// Writes a seed into the file of its bug, so that the next search begins with it.
+    ///
+    /// # Errors
+    /// [`CatalogError::Invalid`] if the file cannot be changed.
+    pub fn store(&self, later: &LaterSeed<'_>) -> Result<(), CatalogError> {
+        let path = path_of(later.bug);
+        let stored = read(&self.top, &path).and_then(|text| {
+            let text = Bug::with_seed(&text, later.entry, later.seed);
+            let text = text.ok_or("it was changed during the search: search again")?;
+            fs::write(self.top.join(&path), text).map_err(|error| error.to_string())
+        });
+        stored.map_err(|problem| CatalogError::Invalid(vec![format!("{path}: {problem}")]))
     }
 
     /// The files that differ in the faulty copy, by their paths from the top of the workspace.

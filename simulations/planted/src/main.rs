@@ -3,7 +3,7 @@
 use std::num::NonZero;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{Args, Parser};
 use quoit_planted::{Bug, BuildError, Catalog, FaultyCopy, Program, search};
 
 /// Exit code if nothing could be searched.
@@ -14,18 +14,24 @@ const NOT_RUN: u8 = 2;
 #[command(name = "quoit-planted", version)]
 enum Command {
     /// Check that the simulator and the scenarios find their bugs.
-    Find {
-        /// Names of bugs, such as skip-sync [default: all].
-        #[arg(value_name = "BUG")]
-        names: Vec<String>,
-        /// Number of searches that run at the same time [default: the number of processors].
-        #[arg(long)]
-        jobs: Option<NonZero<usize>>,
-    },
+    Find(FindOptions),
     /// Print the names and descriptions of all bugs.
     List,
     /// Build the faulty `quoit` program for `quoit-jepsen --quoit`, and print its path.
     BuildNode,
+}
+
+#[derive(Debug, Args)]
+struct FindOptions {
+    /// Names of bugs, such as skip-sync [default: all].
+    #[arg(value_name = "BUG")]
+    names: Vec<String>,
+    /// Number of searches that run at the same time [default: the number of processors].
+    #[arg(long)]
+    jobs: Option<NonZero<usize>>,
+    /// Write the seeds that have found the bugs into their files, so that the next search is quick.
+    #[arg(long)]
+    update: bool,
 }
 
 fn main() -> ExitCode {
@@ -38,7 +44,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<ExitCode, BuildError> {
     let catalog = Catalog::load()?;
     match command {
-        Command::Find { names, jobs } => return find(&catalog, &names, jobs),
+        Command::Find(options) => return find(&catalog, options),
         Command::List => {
             for Bug { name, description, .. } in catalog.bugs() {
                 println!("{name:28} {}", description.trim().replace('\n', " "));
@@ -51,18 +57,22 @@ fn run(command: Command) -> Result<ExitCode, BuildError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn find(
-    catalog: &Catalog,
-    names: &[String],
-    jobs: Option<NonZero<usize>>,
-) -> Result<ExitCode, BuildError> {
-    let bugs: Vec<&Bug> = match names {
+fn find(catalog: &Catalog, options: FindOptions) -> Result<ExitCode, BuildError> {
+    let FindOptions { names, jobs, update } = options;
+    let bugs: Vec<&Bug> = match &names[..] {
         [] => catalog.bugs().iter().collect(),
         names => names.iter().map(|name| catalog.named(name)).collect::<Result<_, _>>()?,
     };
     let jobs =
         jobs.or_else(|| std::thread::available_parallelism().ok()).unwrap_or(NonZero::<usize>::MIN);
-    let missed = Vec::from_iter(search::find(&FaultyCopy::update(catalog)?, &bugs, jobs)?);
+    let findings = search::find(&FaultyCopy::update(catalog)?, &bugs, jobs)?;
+    if update {
+        findings.later_seeds.iter().try_for_each(|seed| catalog.store(seed))?;
+    } else if !findings.later_seeds.is_empty() {
+        let count = findings.later_seeds.len();
+        println!("searches that needed more than one seed: {count}; --update shortens them");
+    }
+    let missed = Vec::from_iter(findings.missed);
     println!("{} of {} bugs were found", bugs.len() - missed.len(), bugs.len());
     if missed.is_empty() {
         return Ok(ExitCode::SUCCESS);

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
@@ -18,8 +19,27 @@ const SEEDS_MAX: u64 = 2_000;
 /// One attempt to find a bug.
 #[derive(Debug, Clone, Copy)]
 enum Search<'a> {
-    Simulator(&'a Runs),
+    /// The entry of the bug's list `simulator` with this index.
+    Simulator(usize),
     Test(&'a Scenario),
+}
+
+/// What the searches have shown.
+#[derive(Debug, Default)]
+pub struct Findings<'a> {
+    /// The names of the bugs that some search has not found.
+    pub missed: BTreeSet<&'a str>,
+    /// The searches whose first seed has missed its bug.
+    pub later_seeds: Vec<LaterSeed<'a>>,
+}
+
+/// The seed that has found a bug, after earlier ones of its search had not.
+#[derive(Debug)]
+pub struct LaterSeed<'a> {
+    pub(crate) bug: &'a Bug,
+    /// The index in the bug's list `simulator`.
+    pub(crate) entry: usize,
+    pub(crate) seed: u64,
 }
 
 /// How a program has ended.
@@ -31,8 +51,7 @@ struct Ended {
     output: String,
 }
 
-/// Builds what finds these bugs, runs `jobs` searches at a time, and prints a line for each. Returns the names of the
-/// bugs that some search has not found.
+/// Builds what finds these bugs, runs `jobs` searches at a time, and prints a line for each.
 ///
 /// # Errors
 /// [`BuildError`]. Nothing was searched then.
@@ -40,50 +59,63 @@ pub fn find<'a>(
     copy: &FaultyCopy,
     bugs: &[&'a Bug],
     jobs: NonZero<usize>,
-) -> Result<BTreeSet<&'a str>, BuildError> {
+) -> Result<Findings<'a>, BuildError> {
     // The simulator's searches come first, so that the short tests fill the time at the end.
     let (mut searches, mut tests) = (Vec::new(), BTreeSet::new());
     for bug in bugs {
-        searches.extend(bug.found_by.simulator.iter().map(|runs| (*bug, Search::Simulator(runs))));
+        let entries = 0..bug.found_by.simulator.len();
+        searches.extend(entries.map(|entry| (*bug, Search::Simulator(entry))));
     }
-    let simulator = (!searches.is_empty()).then_some(Program::Simulator);
+    let mut programs = BTreeMap::new();
+    if !searches.is_empty() {
+        programs.insert(Program::Simulator.name().to_owned(), copy.build(Program::Simulator)?);
+    }
     for bug in bugs {
         searches.extend(bug.found_by.tests.iter().map(|test| (*bug, Search::Test(test))));
         tests.extend(bug.found_by.tests.iter().map(|test| test.place().0.target()));
     }
-    let programs = copy.build_targets(simulator, &tests)?;
+    if !tests.is_empty() {
+        programs.extend(copy.build_tests(&tests)?);
+    }
 
     let next = AtomicUsize::new(0);
+    let findings = Mutex::new(Findings::default());
     let work = || {
-        let mut missed = Vec::new();
         while let Some((bug, search)) = searches.get(next.fetch_add(1, Ordering::Relaxed)) {
             let began = Instant::now();
-            match search.run(&bug.name, &programs, &copy.workspace()) {
-                Ok(how) => println!("{}: {how} ({:.1} s)", bug.name, began.elapsed().as_secs_f64()),
+            let result = search.run(bug, &programs, &copy.workspace());
+            let mut findings = findings.lock().expect("a search never panics");
+            match result {
+                Ok((how, later_seed)) => {
+                    println!("{}: {how} ({:.1} s)", bug.name, began.elapsed().as_secs_f64());
+                    findings.later_seeds.extend(later_seed);
+                }
                 Err(why) => {
                     println!("{}: NOT FOUND: {why}", bug.name);
-                    missed.push(bug.name.as_str());
+                    findings.missed.insert(&bug.name);
                 }
             }
         }
-        missed
     };
-    Ok(std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..jobs.get()).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().flat_map(|it| it.join().expect("a search never panics")).collect()
-    }))
+    std::thread::scope(|scope| {
+        for _ in 0..jobs.get() {
+            scope.spawn(work);
+        }
+    });
+    Ok(findings.into_inner().expect("a search never panics"))
 }
 
 impl Search<'_> {
     /// Returns how the bug was found, or why it does not count as found.
-    fn run(
+    fn run<'a>(
         self,
-        bug: &str,
+        bug: &'a Bug,
         programs: &BTreeMap<String, PathBuf>,
         workspace: &Path,
-    ) -> Result<String, String> {
+    ) -> Result<(String, Option<LaterSeed<'a>>), String> {
         match self {
-            Self::Simulator(runs) => {
+            Self::Simulator(entry) => {
+                let runs = &bug.found_by.simulator[entry];
                 let simulate = |bug: Option<&str>, seeds: String| {
                     let mut command = Command::new(&programs[Program::Simulator.name()]);
                     command.arg("run").args(runs.selection()).args(seeds.split(' '));
@@ -92,9 +124,10 @@ impl Search<'_> {
                 let Runs { from, step, .. } = runs;
                 let batch = format!("--from {from} --step {step} --seeds {SEEDS_MAX}");
                 let without = |seed| simulate(None, format!("--seed {seed}"));
-                judge_runs(&simulate(Some(bug), batch), without)
-                    .map(|how| format!("{runs}: {how}"))
-                    .map_err(|why| format!("{runs}: {why}"))
+                let (how, seed) = judge_runs(&simulate(Some(&bug.name), batch), without)
+                    .map_err(|why| format!("{runs}: {why}"))?;
+                let later_seed = (seed != *from).then_some(LaterSeed { bug, entry, seed });
+                Ok((format!("{runs}: {how} at seed {seed}"), later_seed))
             }
             Self::Test(scenario) => {
                 let (program, name) = scenario.place();
@@ -103,8 +136,8 @@ impl Search<'_> {
                     command.args(["--exact", &name]).current_dir(workspace.join(&program.package));
                     Ended::of(&mut command, bug)
                 };
-                judge_test(&test(None), &test(Some(bug)))
-                    .map(|()| format!("{} fails", scenario.function()))
+                judge_test(&test(None), &test(Some(&bug.name)))
+                    .map(|()| (format!("{} fails", scenario.function()), None))
                     .map_err(|why| format!("{scenario} {why}"))
             }
         }
@@ -130,8 +163,8 @@ impl Ended {
     }
 }
 
-/// Judges a batch with the bug. `without` plays one seed without the bug.
-fn judge_runs(batch: &Ended, without: impl FnOnce(u64) -> Ended) -> Result<String, String> {
+/// Judges a batch with the bug. `without` plays one seed without the bug. Returns what has failed, and the seed.
+fn judge_runs(batch: &Ended, without: impl FnOnce(u64) -> Ended) -> Result<(String, u64), String> {
     let seed = batch.line_after("seed ").and_then(|seed| seed.trim().parse().ok());
     let invariant = batch.line_after("INVARIANT ").and_then(|rest| rest.split(':').next());
     let how = match (batch.line_after("ASSERTION: "), invariant) {
@@ -141,7 +174,7 @@ fn judge_runs(batch: &Ended, without: impl FnOnce(u64) -> Ended) -> Result<Strin
     match (batch.code, seed, how) {
         (Some(0), ..) => Err(format!("none of {SEEDS_MAX} seeds fails")),
         (Some(1), Some(seed), Some(how)) => match without(seed) {
-            Ended { code: Some(0), .. } => Ok(format!("{how} at seed {seed}")),
+            Ended { code: Some(0), .. } => Ok((how, seed)),
             Ended { output, .. } => {
                 Err(format!("seed {seed} fails without the bug too:\n{output}"))
             }
@@ -189,7 +222,7 @@ mod tests {
     fn a_seed_finds_a_bug_only_if_it_fails_with_it_and_passes_without() {
         let failed = || ended(1, "seed        7\n\nINVARIANT 5: a stale read");
         let passed = |_| ended(0, "");
-        assert_eq!(judge_runs(&failed(), passed).unwrap(), "breaks invariant 5 at seed 7");
+        assert_eq!(judge_runs(&failed(), passed).unwrap(), ("breaks invariant 5".to_owned(), 7));
         assert!(judge_runs(&failed(), |_| failed()).is_err());
         for batch in [ended(0, ""), ended(1, ""), ended(2, "error: invalid value")] {
             assert!(judge_runs(&batch, passed).is_err(), "{batch:?}");
