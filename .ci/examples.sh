@@ -8,7 +8,7 @@ cd "$(dirname "$0")/.."
 
 built="${1:-}"
 if [ -z "$built" ]; then
-    cargo build -p quoit-node -p quoit-client --bins --examples
+    cargo build --workspace --bins --examples
     built="${CARGO_TARGET_DIR:-target}/debug"
 fi
 program="$built/quoit"

@@ -13,11 +13,11 @@ target="$(realpath -m "${CARGO_TARGET_DIR:-target}")"
 tool="$target/schemathesis-$version"
 if [ ! -x "$tool/bin/schemathesis" ]; then
     { python3 -m venv "$tool" && "$tool/bin/pip" install -q "schemathesis==$version"; } \
-        || { rm -rf "$tool"; echo "schemathesis cannot be installed here: HTTP was NOT compared with its document"; exit 0; }
+        || { rm -rf "$tool"; echo "NOT TESTED HERE: the OpenAPI document, because schemathesis cannot be installed"; exit 0; }
 fi
 program="${1:-}"
 if [ -z "$program" ]; then
-    cargo build -p quoit-node
+    cargo build
     program="$target/debug/quoit"
 fi
 
@@ -82,7 +82,7 @@ compare --max-time 15 --include-path-regex '/(keys|batch)' "$scratch/items.json"
 compare --max-time 10 --include-path-regex '/objects' "$scratch/register.json"
 # Requests for tables are compared with the whole document. Only the coverage phase gets a list of possible tags,
 # because there the tool takes `If-None-Match: 0` for valid, although the document's pattern forbids it.
-# The answer to a watch has no end, so that route is left to `node/tests/http/watch.rs`.
+# The answer to a watch has no end, so that route is left to `node/tests/program/http/watch.rs`.
 tables=(--max-time 20 --exclude-path-regex '/(keys|batch|watch|transactions|objects)')
 narrowed "" >"$scratch/tables.json"
 compare "${tables[@]}" --phases examples,fuzzing,stateful "$scratch/openapi.json"
