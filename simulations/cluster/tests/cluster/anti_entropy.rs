@@ -393,3 +393,29 @@ fn requested_exchanges_start_at_once_and_status_reports_their_end() {
     assert!(are_equal(&mut world, table, &keys));
     world.end();
 }
+
+#[test]
+fn an_exchange_repeats_a_step_that_an_overloaded_peer_has_refused() {
+    let (mut world, table) = World::with_table(10, 3, options(ConflictPolicy::Latest));
+    world.run_ms(3_000);
+    // Node 1 is paused, so that the refusal arrives before its real answer.
+    world.pause(node(1), 200);
+    world.seen = Some(Vec::new());
+    world.send(node(3), AskRepair { table: Some(table), vnode: None, run: true });
+    world.run_ms(100);
+    let mut seen = world.seen.take().unwrap_or_default().into_iter();
+    let request = seen.find_map(|(_, effect)| match effect {
+        Effect::ToPeer { to: NodeId(1), request, message: PeerMessage::CompareRoots(_) } => {
+            Some(request)
+        }
+        _ => None,
+    });
+    let request = request.expect("the exchange has begun");
+    let refusal = RootsCompared { time: HybridTime::ZERO, result: Err(Refusal::Overloaded) };
+    world.pass_event(node(3), Event::Peer { from: node(1), request, message: refusal.into() });
+    world.run_ms(2_000);
+    let counters = world.core(node(3)).counters();
+    assert_eq!(counters.failed_exchanges, 0);
+    assert_eq!(counters.exchanges, 2, "one with each peer");
+    world.end();
+}

@@ -241,3 +241,25 @@ fn a_forged_context_cannot_push_hybrid_time_into_the_far_future() {
     assert_eq!((failure.code, failure.unknown), (FailureCode::Invalid, false));
     world.put(node(1), table, put("k", "v")).expect("the clock goes on");
 }
+
+#[test]
+fn many_restarts_move_hybrid_time_ahead_by_one_lease_at_most() {
+    const LEASE_MS: u64 = 10_000;
+    let mut world = World::with(3, 1, |config| config.lease_ms = LEASE_MS);
+    world.form();
+    let table =
+        world.table("t", TableOptions { replication: 1, ..options(ConflictPolicy::Latest) });
+    let time_of_write = |world: &mut World| {
+        world.put(node(1), table, put("k", "v")).expect("the only replica is up");
+        let stored = world.stored(node(1), table, "k").expect("readable");
+        stored.greatest_dot().expect("just written").time
+    };
+    let first = time_of_write(&mut world);
+    for _ in 0..10 {
+        world.crash(node(1), true);
+        world.start(node(1));
+        world.run_ms(500);
+    }
+    let last = time_of_write(&mut world);
+    assert!(last <= first.plus_ms(world.time_us() / 1_000 + LEASE_MS), "from {first} to {last}");
+}

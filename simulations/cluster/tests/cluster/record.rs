@@ -246,3 +246,15 @@ fn wrong_reports_of_gossip_cause_no_failure() {
     }
     world.form();
 }
+
+#[test]
+fn a_record_is_decided_although_the_voters_are_too_distant_for_the_first_attempt() {
+    let mut world = World::new(1, 3);
+    world.form();
+    world.run_ms(2_000);
+    // A round trip takes 1.2 s, and the first attempt has 1 s.
+    world.move_away(node(1), 600_000);
+    let request = world.send(node(1), create("t"));
+    let answer = world.wait(request);
+    assert!(matches!(answer, ClientResponse::Record(_)), "{answer:?}");
+}

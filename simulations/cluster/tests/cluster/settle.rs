@@ -6,10 +6,10 @@ use quoit_core::peer::{
 };
 use quoit_core::{CoreConfig, Effect};
 use quoit_ring::{
-    ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex,
+    ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex, WallTime,
 };
 use quoit_storage::codec;
-use quoit_storage::version::SiblingSet;
+use quoit_storage::version::{BUCKET_MS_BITS, SiblingSet};
 
 use crate::record::drop_table;
 use crate::world::{Put, World, delete, key, node, options, put};
@@ -435,4 +435,36 @@ fn garbage_hidden_by_damage_is_collected_after_the_repair() {
         assert!(!holds(&mut world, late));
         world.end();
     }
+}
+
+#[test]
+fn garbage_that_was_skipped_during_a_refill_is_collected_afterwards() {
+    // Without regular exchanges, a node neither leads rounds nor collects garbage.
+    let (mut world, table) = World::with_table(11, 3, options(ConflictPolicy::Latest));
+    write_and_delete(&mut world, table, "k");
+    let deleted = held(&mut world, 1, table, "k").greatest_dot().expect("a tombstone").time;
+    let bucket_ms = 1 << BUCKET_MS_BITS;
+    let floor = HybridTime::at(WallTime(deleted.wall().0.next_multiple_of(bucket_ms)));
+    world.run_ms(bucket_ms);
+    let record = world.record(node(1));
+    let vnode = record.vnodes.vnode_of(record.token(b"k"));
+    for id in world.ids() {
+        let writer = &mut world.machine_mut(id).running_mut().first_mut().worker.writer;
+        writer.raise_floor(vnode, floor);
+        writer.commit().expect("the disk is well");
+    }
+    // The replica must not be the leader, because the end of a round starts a collection too.
+    let refilled = world.primaries(table, "k")[1];
+    assert_eq!(held(&mut world, refilled.0, table, "k").versions().len(), 1);
+    world.distrust(refilled);
+    world.crash(refilled, true);
+    world.isolate(refilled);
+    world.set_configuration(often);
+    world.start(refilled);
+    world.run_ms(2_000);
+    assert_eq!(collected(&world), 0, "the pass after the start skips distrusted keys");
+    world.recover_all();
+    world.run_ms(MINUTE_MS);
+    assert_eq!(held(&mut world, refilled.0, table, "k"), SiblingSet::default());
+    world.end();
 }

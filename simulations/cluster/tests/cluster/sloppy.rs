@@ -6,7 +6,7 @@ use quoit_protocol::FailureCode;
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
 use quoit_storage::version::{Actor, Dot};
 
-use crate::world::{Put, World, options, put};
+use crate::world::{Put, World, options, put, values};
 
 const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
 
@@ -211,5 +211,15 @@ fn large_writes_of_a_fallback_reach_their_primary_over_a_slow_link() {
     world.set_large_bytes_per_second(1_400_000);
     world.recover_all();
     run_until_delivered(&mut world);
+    world.end();
+}
+
+#[test]
+fn a_fallback_without_data_does_not_answer_for_a_slow_primary() {
+    let (mut world, table, primaries) = world(9, ConflictPolicy::Latest, true);
+    world.put(primaries[0], table, put("k", "v")).expect("all are up");
+    primaries.iter().for_each(|id| world.pause(*id, 500));
+    let request = world.send_get(stranger(&world, &primaries), table, "k", Level::One);
+    assert_eq!(values(&world.got(request).expect("the primaries answer in time")), ["v"]);
     world.end();
 }

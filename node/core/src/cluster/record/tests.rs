@@ -441,3 +441,16 @@ fn a_record_has_the_same_hash_on_older_nodes_that_drop_the_alteration_flag() {
 }
 
 mod members;
+
+#[test]
+fn repeated_failures_spread_the_attempts_of_a_proposer_over_seconds() {
+    let mut proposer = voter(1, 1);
+    let now = Instant(0);
+    let mut pauses_ms = Vec::new();
+    for _ in 0..20 {
+        proposer.back_off(now);
+        pauses_ms.push(proposer.propose_at.expect("another attempt follows").ms_since(now));
+    }
+    assert!(pauses_ms[0] < 250, "{pauses_ms:?}");
+    assert!(pauses_ms.iter().any(|pause_ms| *pause_ms > 2_000), "{pauses_ms:?}");
+}

@@ -396,3 +396,15 @@ fn a_release_keeps_a_value_whose_expiry_attribute_has_ended_since_the_prepare() 
         assert_eq!(text_of(&released).as_deref(), text);
     }
 }
+
+#[test]
+fn the_context_of_an_expired_value_is_earlier_than_the_next_write() {
+    // Expiry is judged by another clock than the one that creates ballots.
+    let expired = Version { expires: Some(JUDGED_AT), ..version(dot(10, 1), "a") };
+    let latest = SiblingSet::blind(expired, &[]);
+    let requests = [waiting(19, None, RegisterTask::Read), waiting(20, None, put("b"))];
+    let (outcomes, _) = compute(Some(&latest), None, &requests).expect("known");
+    let read = outcomes[0].version.expect("the deletion has a dot");
+    let written = outcomes[1].version.expect("the write has a dot");
+    assert!(read.time < written.time, "{outcomes:?}");
+}
