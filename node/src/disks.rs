@@ -88,7 +88,7 @@ struct Document {
 impl Document {
     /// `None` if the bytes are not understood.
     fn read(bytes: &[u8]) -> Option<Self> {
-        rmp_serde::from_slice(bytes).ok().filter(|it: &Self| it.assignments.is_valid())
+        quoit_protocol::decode(bytes).ok().filter(|it: &Self| it.assignments.is_valid())
     }
 }
 

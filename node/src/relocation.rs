@@ -60,7 +60,7 @@ pub(crate) async fn check(
     disk: Arc<dyn Disk>,
 ) -> Result<Relocation, RelocationError> {
     let file = SmallFile::new(disk, FORMER_FILE);
-    let stored = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
+    let stored = file.load()?.and_then(|loaded| quoit_protocol::decode(&loaded.bytes).ok());
     let mut former: Vec<(NodeId, SocketAddr)> = stored.unwrap_or_default();
     let is_listed = config.cluster.contacts.is_empty();
     let recorded = record.iter().flat_map(|record| &record.members);

@@ -3,6 +3,8 @@
 //! Messages are MessagePack arrays, without the names of their fields. So fields are only ever added at the end,
 //! with a default. The kind of a message is in the frame's header, not in its body.
 
+mod reader;
+
 use bytes::{Bytes, BytesMut};
 use quoit_ring::{ConfigurationNumber, HybridTime, Level, TableId, VnodeIndex};
 use serde::de::DeserializeOwned;
@@ -215,14 +217,11 @@ pub enum MessageError {
 
 /// Decodes MessagePack, and fails if bytes are left over.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, MessageError> {
-    // `rmp_serde::from_read` would copy each value into a buffer first, which grows several times on the way.
-    let mut input = rmp_serde::Deserializer::from_read_ref(body);
-    let value =
-        T::deserialize(&mut input).map_err(|error| MessageError::Body(error.to_string()))?;
-    // Only at the end is there no marker, with which every value begins.
-    match bool::deserialize(&mut input) {
-        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
-        Ok(_) | Err(_) => Err(MessageError::Body("bytes are left over".into())),
+    let mut reader = reader::Reader::new(body);
+    match T::deserialize(&mut reader) {
+        Ok(value) if reader.rest.is_empty() => Ok(value),
+        Ok(_) => Err(MessageError::Body("bytes are left over".into())),
+        Err(error) => Err(MessageError::Body(error.to_string())),
     }
 }
 

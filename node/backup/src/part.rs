@@ -50,7 +50,7 @@ impl Part {
 
     /// `None` if the bytes are no manifest, or if the manifest names a file outside of its folder.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let part: Self = rmp_serde::from_slice(bytes).ok()?;
+        let part: Self = quoit_protocol::decode(bytes).ok()?;
         (part.record.check().is_ok() && part.files.iter().all(PartFile::is_valid)).then_some(part)
     }
 

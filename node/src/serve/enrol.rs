@@ -109,7 +109,7 @@ async fn enrol(
     notices: &Notices,
 ) -> Result<Enrolled, ServeError> {
     let file = SmallFile::new(Arc::clone(disk), GENESIS_FILE);
-    let genesis = file.load()?.and_then(|loaded| rmp_serde::from_slice(&loaded.bytes).ok());
+    let genesis = file.load()?.and_then(|loaded| quoit_protocol::decode(&loaded.bytes).ok());
     let node = RefCell::new(EmptyNode::new(config.cluster.id, applicant, genesis));
     loop {
         let tls = read_credentials(config)?;
