@@ -1,8 +1,8 @@
 //! A bank: tellers move money between accounts while an auditor adds them up. The total never changes, even if you kill a node.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example bank quoit-data/client 30     # for 30 seconds
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example bank quoit-data/client 30     # for 30 seconds
 //! ```
 
 use std::error::Error;

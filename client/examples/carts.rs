@@ -1,8 +1,8 @@
 //! Shopping carts: two programs change one cart at the same time, and no change is lost.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example carts quoit-data/client
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example carts quoit-data/client
 //! ```
 
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! A counter: many visits are counted at the same time, and each counts once, even if its first answer is lost.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example counter quoit-data/client
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example counter quoit-data/client
 //! ```
 
 use std::{error::Error, time::Duration};

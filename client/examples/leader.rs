@@ -5,8 +5,8 @@
 //! fencing tokens: each later leader has a greater one, and the store refuses a smaller one than it has seen.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example leader quoit-data/client
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example leader quoit-data/client
 //! ```
 
 use std::{error::Error, time::Duration};

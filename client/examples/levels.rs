@@ -1,8 +1,8 @@
 //! Consistency levels: a write that waits for all replicas lets a read ask only one. The README shows these lines.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example levels
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example levels
 //! ```
 
 use std::error::Error;

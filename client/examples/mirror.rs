@@ -2,9 +2,9 @@
 //! the events and the cursor after them are stored in one transaction.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -- tables create orders --policy register --feed on
-//! $ cargo run --release -p quoit-client --example mirror quoit-data/client orders orders.db
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -- tables create orders --policy register --feed on
+//! $ cargo run -p quoit-client --example mirror quoit-data/client orders orders.db
 //! $ sqlite3 orders.db 'SELECT CAST(partition_key AS TEXT), CAST(value AS TEXT) FROM items'
 //! ```
 

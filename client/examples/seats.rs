@@ -1,8 +1,8 @@
 //! Seats of a concert: several buyers want them at the same time, and each seat is sold once.
 //!
 //! ```console
-//! $ cargo run --release -- up                                       # in another terminal
-//! $ cargo run --release -p quoit-client --example seats quoit-data/client
+//! $ cargo run -- up                                       # in another terminal
+//! $ cargo run -p quoit-client --example seats quoit-data/client
 //! ```
 
 use std::error::Error;

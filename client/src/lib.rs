@@ -2,8 +2,8 @@
 //!
 //! # A first program
 //!
-//! In the repository, start a cluster on this machine with `cargo run --release -- up`. In another terminal, create
-//! a table with `target/release/quoit tables create carts --policy siblings`. Then add this to the `Cargo.toml` of a
+//! In the repository, start a cluster on this machine with `cargo run -- up`. In another terminal, create
+//! a table with `target/debug/quoit tables create carts --policy siblings`. Then add this to the `Cargo.toml` of a
 //! program in a folder beside the repository, which is called `quoit` here:
 //!
 //! ```toml

@@ -33,8 +33,8 @@ impl Program {
         let missing = |why: String| {
             let profile = if cfg!(debug_assertions) { "" } else { " --release" };
             ClusterError::Program(format!(
-                "the quoit program cannot be run as {} ({why}): build it with `cargo build{profile} -p \
-                 quoit-node`, or name it with --quoit PATH",
+                "the quoit program cannot be run as {} ({why}): build it with `cargo build{profile}`, \
+                 or name it with --quoit PATH",
                 path.display()
             ))
         };
