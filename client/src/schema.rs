@@ -65,8 +65,9 @@ impl Client {
     /// Replaces the schema of a table. `schema` is a changed copy of the table's present one: its
     /// [`version`](TableSchema::version) says which one it replaces. The name and the keys cannot change.
     ///
-    /// If the expiry attribute changes, the nodes set [`TableSchema::is_expiry_pending`]. Once this call has returned, no item
-    /// expires by the earlier attribute. A node corrects the existing items; [`Client::settle_expiry`] does that at once.
+    /// If the expiry attribute changes, the nodes set [`TableSchema::is_expiry_pending`]. A node corrects the existing items, and
+    /// then clears it; [`Client::settle_expiry`] does that at once. Until then, an item expires by the earlier attribute only if a
+    /// client uses it while a majority of its replicas is cut off.
     ///
     /// # Errors
     /// See [`TableChangeError`]. It is [`TableChangeError::SchemaChanged`] if the table has another version.

@@ -64,7 +64,7 @@ pub(super) async fn alter_expiry(
     set_expiry_attribute(client, &name, attribute).await?;
     settle(client, &name).await.map_err(|error| {
         CommandError::NotDone(format!(
-            "the table is altered, and no item expires as before, but some are not corrected yet: {}; the nodes go on with that",
+            "the table is altered, but some items are not corrected yet, and may expire as before on members that are cut off: {}; the nodes go on with that",
             one_line(&error)
         ))
     })

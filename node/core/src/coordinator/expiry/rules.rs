@@ -1,7 +1,8 @@
 //! Keeps the rules of an outdated cluster record from deleting anything.
 //!
 //! - **The lease.** A node relies on its rules for [`RULES_LEASE_MS`] after a majority of the voters has last announced no later
-//!   record. That stops replicas which are paused or cut off together, and so could still make rounds under their old record.
+//!   record. That stops the background deletions of replicas which are paused or cut off together, and so could still make rounds under
+//!   their old record. Clients need the lease only at a node that [is catching up](is_catching_up).
 //! - **Doubt.** After a table has lost its expiry attribute, its items still have their stored expiries. Until a pass has read all
 //!   replicas, only a round may take such an item for expired, and no floor passes the time of the change.
 

@@ -99,13 +99,15 @@ impl RegisterOperation {
         }
     }
 
-    /// Whether the round would delete an item that has expired since this node's lease of the rules ended.
+    /// Whether the round would delete an item that has expired since this node's lease of the rules ended, and must not. A node
+    /// that is cut off serves clients by the rule that it knows. No change of that rule is done while the node can make rounds.
     fn expires_without_lease(&self, latest: &SiblingSet, turn: &Turn<'_>) -> bool {
         let has_rule = || {
             self.table(turn).and_then(|it| it.schema.as_ref()?.expiry_attribute.as_ref()).is_some()
         };
         // Such a write replaces the item, whether that has expired or not.
         let replaces = |it: &WaitingRequest| !it.request.task.needs_value() && !it.may_be_done();
+        let is_background = || self.requests.iter().all(|it| it.request.is_background());
         let intended = latest.intent().and_then(|intent| intent.write.as_ref()?.expires);
         latest.versions().iter().any(|version| {
             let mut ends = version.expires.into_iter().chain(intended);
@@ -115,6 +117,7 @@ impl RegisterOperation {
                     && rules::lease_ended(turn)
                         .is_some_and(|ended| end.max(version.dot.time).wall() > ended)
                     && !self.requests.iter().all(replaces)
+                    && (is_background() || rules::is_catching_up(turn))
             })
         })
     }

@@ -41,6 +41,12 @@ impl RegisterRequest {
             task,
         }
     }
+
+    /// Whether no client depends on the request. The steps of a transaction are tasks, but clients wait for them.
+    pub(super) fn is_background(&self) -> bool {
+        let is_step = matches!(self.task, RegisterTask::Prepare(_) | RegisterTask::Release { .. });
+        (self.is_task && !is_step) || self.origin == Origin::Nobody
+    }
 }
 
 /// What a request wants.

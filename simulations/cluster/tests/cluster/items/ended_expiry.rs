@@ -44,6 +44,13 @@ impl Client {
         index(&self.world).id
     }
 
+    /// Leaves these nodes connected only to each other.
+    fn cut_off(&mut self, side: [NodeId; 2]) {
+        for other in self.world.ids().into_iter().filter(|id| !side.contains(id)) {
+            side.into_iter().for_each(|away| self.world.cut(away, other));
+        }
+    }
+
     fn export_at(&self, level: Level) -> Export {
         let head = Head { level: Some(level), ..self.world.head(node(1), self.table, b"k") };
         Export { head, after: None, limit: 9 }
@@ -137,26 +144,68 @@ fn the_due_job_renews_the_item_and_its_entry() {
 }
 
 #[test]
-fn a_majority_of_replicas_that_has_missed_the_change_deletes_nothing() {
-    for is_paused in [false, true] {
+fn a_majority_of_replicas_that_was_paused_during_the_change_deletes_nothing() {
+    let mut client = Client::with_expiring(5, 1);
+    client.add_index("text");
+    let [first, second, third] = client.coordinators();
+    client.world.pause(first, 15_000);
+    client.world.pause(second, 15_000);
+    client.set_attribute(third, None);
+    client.world.run_ms(14_000);
+    let read = client.world.get(first, client.table, "k");
+    assert!(!read.is_ok_and(|got| got.siblings.is_empty()));
+    client.world.run_ms(5_000);
+    assert!(client.item().is_some());
+}
+
+#[test]
+fn a_majority_of_replicas_that_is_cut_off_deletes_nothing_by_itself() {
+    let mut client = Client::with_expiring(5, 1);
+    client.add_index("text");
+    let [first, second, third] = client.coordinators();
+    client.cut_off([first, second]);
+    client.set_attribute(third, None);
+    client.world.run_ms(12_000 + RULES_LEASE_MS);
+    client.world.recover_all();
+    client.world.run_ms(5_000);
+    assert!(client.item().is_some());
+}
+
+#[test]
+fn a_majority_of_replicas_serves_an_expired_item_without_the_voters() {
+    for is_edit in [false, true] {
         let mut client = Client::with_expiring(5, 1);
-        client.add_index("text");
-        let [first, second, third] = client.coordinators();
-        for away in [first, second] {
-            let others = client.world.ids().into_iter().filter(|id| ![first, second].contains(id));
-            match is_paused {
-                true => client.world.pause(away, 15_000),
-                false => others.for_each(|other| client.world.cut(away, other)),
-            }
-        }
-        client.set_attribute(third, None);
+        let [first, second, _] = client.coordinators();
+        client.cut_off([first, second]);
         client.world.run_ms(12_000 + RULES_LEASE_MS);
-        let read = client.world.get(first, client.table, "k");
-        assert!(!read.is_ok_and(|got| got.siblings.is_empty()));
-        client.world.recover_all();
-        client.world.run_ms(5_000);
-        assert!(client.item().is_some());
+        if is_edit {
+            let edit = client.begin(only_if(add_one(), "attribute_not_exists(id)"));
+            let request = client.send(second, &edit);
+            let answer = client.world.wait(request);
+            assert!(
+                matches!(answer, ClientResponse::Edited(it) if it.verdict == EditVerdict::Done)
+            );
+        } else {
+            assert!(client.world.read(second, client.table, "k").is_empty());
+        }
     }
+}
+
+#[test]
+fn a_minority_of_replicas_that_is_cut_off_cannot_delete_a_corrected_item() {
+    let mut client = Client::with_expiring(3, 1);
+    client.make(add_one());
+    let [first, second, _] = client.coordinators();
+    let renewal = client.begin(of_action(EditAction::RenewExpiry));
+    client.world.isolate(first);
+    client.set_attribute(second, None);
+    let request = client.send(second, &renewal);
+    assert!(matches!(client.world.wait(request), ClientResponse::Edited(_)));
+    client.world.run_ms(12_000);
+    client.world.get(first, client.table, "k").expect_err("one replica is no majority");
+    client.world.recover_all();
+    client.world.run_ms(2_000);
+    assert_eq!(client.value().map(|it| it.expires), Some(None));
 }
 
 #[test]
