@@ -13,7 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use quoit_objects::{Answered, Cluster, Directory, Failed, Tuning, ViewCache};
 pub use quoit_objects::{ObjectWalk, Retries};
 use quoit_protocol::change::{KeyCondition, RULES_LEASE_MS, bind_context};
-use quoit_protocol::{AskRecord, ClientRequest, FailureCode};
+use quoit_protocol::{ClientRequest, FailureCode};
 use quoit_ring::{ClusterRecord, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request, Trail, own_refusal};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -25,7 +25,7 @@ use crate::{Client, Table, TableChangeError};
 /// The setting of a bucket that holds its lifecycle rules.
 pub const LIFECYCLE_SETTING: &str = "lifecycle";
 /// The lease of the nodes, and a margin for the delay of the ping that has renewed it.
-pub(crate) const LEASE: Duration = Duration::from_millis(RULES_LEASE_MS + 500);
+const LEASE: Duration = Duration::from_millis(RULES_LEASE_MS + 500);
 /// How long a majority of the voters may take to follow a record that they have decided.
 const VOTERS_PATIENCE: Duration = Duration::from_secs(10);
 /// First pause before a member that is behind is asked again. It doubles each time.
@@ -42,15 +42,11 @@ impl<'a> Followers<'a> {
     pub(crate) fn of(client: &'a Client, record: &'a ClusterRecord) -> Self {
         let wait = |node| async move {
             let mut pause = ASK_PAUSE;
-            loop {
-                let theirs =
-                    client.ask_node(node, AskRecord {}).await.ok().and_then(|it| it.record);
-                if theirs.is_some_and(|it| it.epoch >= record.epoch) {
-                    return node;
-                }
+            while client.epoch_of(node).await < Some(record.epoch) {
                 sleep(pause).await;
                 pause *= 2;
             }
+            node
         };
         let unanswered = record.members.iter().map(|member| wait(member.id).boxed()).collect();
         Self { record, nodes: BTreeSet::new(), unanswered }
@@ -72,6 +68,16 @@ impl<'a> Followers<'a> {
         true
     }
 
+    /// Waits until enough members follow, or until the leases of the others have ended. Returns `false` if too few voters answer.
+    pub(crate) async fn outlast_leases(&mut self, is_enough: impl Fn(&Self) -> bool) -> bool {
+        if !self.wait(VOTERS_PATIENCE, Self::have_most_voters).await {
+            return false;
+        }
+        // From here on, no node with an earlier record can renew its lease.
+        self.wait(LEASE, is_enough).await;
+        true
+    }
+
     pub(crate) fn are_all(&self) -> bool {
         self.unanswered.is_empty()
     }
@@ -87,9 +93,10 @@ impl<'a> Followers<'a> {
         2 * behind <= self.record.replica_count(vnode, table.placement())
     }
 
-    /// A member that is not known to follow, if there is one.
-    pub(crate) fn straggler(&self) -> Option<NodeId> {
-        self.record.members.iter().map(|member| member.id).find(|node| !self.nodes.contains(node))
+    /// The members that are not known to follow.
+    pub(crate) fn stragglers(&self) -> Vec<NodeId> {
+        let members = self.record.members.iter().map(|member| member.id);
+        members.filter(|node| !self.nodes.contains(node)).collect()
     }
 
     fn have_most_voters(&self) -> bool {
@@ -99,20 +106,17 @@ impl<'a> Followers<'a> {
 }
 
 impl Client {
-    /// Waits until no node deletes keys of a table by the rules of an earlier record than this one.
+    /// Waits until no background job deletes keys of a table by the rules of an earlier record than this one.
     pub(crate) async fn outlast_earlier_rules(
         &self,
         record: &ClusterRecord,
         table: TableId,
     ) -> Result<(), TableChangeError> {
-        let mut followers = Followers::of(self, record);
-        if !followers.wait(VOTERS_PATIENCE, Followers::have_most_voters).await {
+        let prevail =
+            |it: &Followers<'_>| record.vnodes.all().all(|vnode| it.prevail_in(table, vnode));
+        if !Followers::of(self, record).outlast_leases(prevail).await {
             return Err(TableChangeError::Unknown { trail: Trail::default() });
         }
-        // From here on, no node with an earlier record can renew its lease.
-        followers
-            .wait(LEASE, |it| record.vnodes.all().all(|vnode| it.prevail_in(table, vnode)))
-            .await;
         Ok(())
     }
 }

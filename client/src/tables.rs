@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
-use quoit_ring::{ClusterRecord, TableAlteration, TableOptions};
+use quoit_ring::{ClusterRecord, NodeId, TableAlteration, TableOptions};
 
-use crate::rules::{Followers, LEASE};
+use crate::rules::Followers;
 use crate::{Client, TableChangeError};
 
 impl Client {
@@ -104,6 +104,9 @@ impl Client {
     /// A read at the new level may miss a write from before the change, unless R + W > N also holds for the new R
     /// and the old W. Such writes reach all replicas at the next comparison, about once a minute.
     ///
+    /// While a member is away, a change of the time to live takes 4 s longer, and a warning in the log names the member. If that
+    /// member runs but is cut off, the values that it accepts get the earlier time to live.
+    ///
     /// ```
     /// # quoit_sandbox::with_client(async |client| {
     /// use quoit_client::{DefaultTtl, Level, TableAlteration};
@@ -128,28 +131,35 @@ impl Client {
         name: &str,
         alteration: TableAlteration,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        let (record, unconfirmed) = self.alter_table_and_confirm(name, alteration).await?;
+        for node in unconfirmed {
+            tracing::warn!(table = name, %node, "a member has not confirmed the new time to live");
+        }
+        Ok(record)
+    }
+
+    /// As [`Client::alter_table`]. Also returns the members that have not confirmed a new time to live.
+    #[doc(hidden)]
+    pub async fn alter_table_and_confirm(
+        &self,
+        name: &str,
+        alteration: TableAlteration,
+    ) -> Result<(Arc<ClusterRecord>, Vec<NodeId>), TableChangeError> {
         let record = self.record();
         if let Some(table) = record.table(name) {
             let altered = table.altered(alteration.apply(&table.options));
             altered.check(record.members.len()).map_err(TableChangeError::Options)?;
         }
-        // An unchanged time to live counts too, because the call may repeat one that was not confirmed.
-        let is_shortened = record.table(name).is_some_and(|table| {
-            alteration.apply(&table.options).ttl_ms.unwrap_or(u64::MAX)
-                < table.options.ttl_ms.unwrap_or(u64::MAX)
-        });
-        let needs_all = alteration.ttl.is_some() && !is_shortened;
+        let sets_ttl = alteration.ttl.is_some();
         let record = self
             .change_tables(name, TableChange::Alter { name: name.to_owned(), alteration })
             .await?;
-        if needs_all {
-            // A member that is cut off goes on taking writes at low levels, with the default that it knows.
-            let mut followers = Followers::of(self, &record);
-            followers.wait(LEASE, Followers::are_all).await;
-            if let Some(node) = followers.straggler() {
-                return Err(TableChangeError::Unconfirmed { node });
-            }
+        if !sets_ttl {
+            return Ok((record, Vec::new()));
         }
-        Ok(record)
+        // Once its lease has ended, a member that is paused catches up before it writes.
+        let mut followers = Followers::of(self, &record);
+        followers.outlast_leases(Followers::are_all).await;
+        Ok((Arc::clone(&record), followers.stragglers()))
     }
 }

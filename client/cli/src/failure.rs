@@ -247,9 +247,7 @@ impl From<TableChangeError> for CommandError {
             | TableChangeError::Full
             | TableChangeError::UnknownTable { .. } => Self::BadInput(text),
             TableChangeError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
-            TableChangeError::Unknown { .. }
-            | TableChangeError::Unconfirmed { .. }
-            | TableChangeError::Closed => Self::Unknown(text),
+            TableChangeError::Unknown { .. } | TableChangeError::Closed => Self::Unknown(text),
             _ => Self::NotDone(text),
         }
     }

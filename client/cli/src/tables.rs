@@ -7,6 +7,8 @@ pub(crate) mod replicas;
 mod schemas;
 mod tidying;
 
+use std::sync::Arc;
+
 use clap::{Args, Subcommand};
 use quoit_admin::{
     ClusterView, bytes_text, count_text, datacenters_json, feed_json, index_json, list_text,
@@ -15,7 +17,7 @@ use quoit_admin::{
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
 };
-use quoit_ring::Table;
+use quoit_ring::{ClusterRecord, Table};
 use serde_json::{Value, json};
 
 use crate::command;
@@ -215,7 +217,7 @@ async fn alter(
     if let Some(replicas) = arguments.replication.clone() {
         // The levels come first, because the new N is checked against them.
         if alteration != TableAlteration::default() {
-            client.alter_table(&stored_name(name), alteration).await?;
+            alter_options(client, name, alteration).await?;
             note(&format!("the other options of the table {name} are altered"));
         }
         return stage_replicas(client, name, replicas.into(), output).await;
@@ -229,7 +231,7 @@ async fn alter(
     } else if alteration == TableAlteration::default() {
         client.record()
     } else {
-        client.alter_table(&stored_name(name), alteration).await?
+        alter_options(client, name, alteration).await?
     };
     let Some(table) = record.table(&stored_name(name)) else {
         return Err(CommandError::Unknown(format!(
@@ -245,6 +247,21 @@ async fn alter(
         if table.schema.is_some() { String::new() } else { format!("; new values live {lives}") };
     note(&format!("the table {name} has {}{lives}", options_text(table)));
     Ok(())
+}
+
+async fn alter_options(
+    client: &Client,
+    name: &str,
+    alteration: TableAlteration,
+) -> Result<Arc<ClusterRecord>, CommandError> {
+    let (record, unconfirmed) =
+        client.alter_table_and_confirm(&stored_name(name), alteration).await?;
+    for node in unconfirmed {
+        note(&format!(
+            "{node} has not confirmed the change: if it runs but is cut off, it gives new values the earlier time to live until it is back"
+        ));
+    }
+    Ok(record)
 }
 
 async fn drop_table(

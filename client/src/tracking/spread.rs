@@ -46,7 +46,7 @@ impl Client {
     }
 
     /// The epoch that a member follows; `None` if it does not answer. Unlike its status, its record is open to every role.
-    async fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
+    pub(crate) async fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
         let answer = timeout(ANSWER_TIMEOUT, self.ask_node(node, AskRecord {})).await;
         Some(answer.ok()?.ok()?.record?.epoch)
     }

@@ -1,6 +1,8 @@
 //! Changes of a table's options.
 
-use quoit_client::{DefaultTtl, Level, TableAlteration, TableChangeError, TableOptions};
+use quoit_client::{DefaultTtl, Level, NodeId, TableAlteration, TableChangeError, TableOptions};
+use quoit_protocol::ClientRequest;
+use quoit_protocol::change::RULES_LEASE_MS;
 
 use crate::fake::{Authority, FakeCluster, Reaction};
 
@@ -33,4 +35,19 @@ async fn an_impossible_alteration_is_not_sent() {
     let error = client.alter_table("t", four).await.unwrap_err();
     assert!(matches!(error, TableChangeError::Options(_)), "{error}");
     assert_eq!(client.refresh_record().await.unwrap().epoch, epoch);
+}
+
+#[tokio::test]
+async fn a_change_of_the_time_to_live_outlasts_the_lease_of_a_silent_member_and_names_it() {
+    let authority = Authority::new();
+    let cluster = FakeCluster::start(&authority, 3, |node, request| match (node, request) {
+        (NodeId(3), ClientRequest::AskRecord(_)) => Reaction::Ignore,
+        _ => Reaction::Serve,
+    });
+    let client = cluster.builder(&authority).connect().await.unwrap();
+    let endless = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
+    let began = tokio::time::Instant::now();
+    let (_, unconfirmed) = client.alter_table_and_confirm("t", endless).await.unwrap();
+    assert_eq!(unconfirmed, [NodeId(3)]);
+    assert!(began.elapsed().as_millis() > RULES_LEASE_MS.into());
 }

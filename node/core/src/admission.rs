@@ -266,9 +266,8 @@ fn route(
     turn: &mut Turn<'_>,
 ) -> Result<RoutedWrite, Failure> {
     let Admitted { options, routing, deadline } = admit(head, turn)?;
-    if options.ttl_ms.is_some() && !is_task && rules::is_catching_up(turn) {
-        let reason = "this node may have missed a change of the table's time to live: ask another, or try again";
-        return Err(not_done(FailureCode::NotServing, reason));
+    if !is_task {
+        check_default_ttl(&options, turn)?;
     }
     let level = level_of(head.level.unwrap_or(options.write_level), &options);
     let stored_key = match is_task {
@@ -279,6 +278,15 @@ fn route(
     let schema = table.and_then(|table| table.schema.clone());
     let has_companions = table.is_some_and(|table| table.has_companions());
     Ok(RoutedWrite { deadline, level, options, schema, has_companions, routing, stored_key })
+}
+
+/// Refuses a write while this node is catching up, if the table has a default time to live.
+fn check_default_ttl(options: &TableOptions, turn: &Turn<'_>) -> Result<(), Failure> {
+    if options.ttl_ms.is_some() && rules::is_catching_up(turn) {
+        let reason = "this node may have missed a change of the table's time to live: ask another, or try again";
+        return Err(not_done(FailureCode::NotServing, reason));
+    }
+    Ok(())
 }
 
 /// The replicas of a write. A round of a `register` table determines them itself, for each attempt.

@@ -199,9 +199,7 @@ impl From<TableChangeError> for Problem {
             TableChangeError::Forbidden { .. } => Kind::Forbidden,
             TableChangeError::UnknownTable { .. } => Kind::UnknownTable,
             TableChangeError::NotSent(_) | TableChangeError::SchemaChanged => Kind::Unavailable,
-            TableChangeError::Unknown { .. }
-            | TableChangeError::Unconfirmed { .. }
-            | TableChangeError::Closed => Kind::UnknownOutcome,
+            TableChangeError::Unknown { .. } | TableChangeError::Closed => Kind::UnknownOutcome,
             _ => Kind::Internal,
         };
         let outcome =

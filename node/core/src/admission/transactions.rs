@@ -144,6 +144,7 @@ fn prepare_task(
             "a node has not yet learnt that the table has transactions",
         ));
     }
+    super::check_default_ttl(&routed.options, turn)?;
     // No node could draw a ballot that closes such a try.
     if owner.id.0 > latest_ballot(turn) {
         return Err(not_done(

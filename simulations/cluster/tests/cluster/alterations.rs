@@ -3,7 +3,8 @@
 use quoit_protocol::{ChangeTables, ClientResponse, FailureCode, TableChange};
 use quoit_ring::{ConflictPolicy, DefaultTtl, Level, TableAlteration, TableOptions};
 
-use crate::world::{World, node, options, put};
+use crate::transactions::Bank;
+use crate::world::{World, named, node, options, put};
 
 fn change(world: &mut World, change: TableChange) -> ClientResponse {
     let request = world.send(node(2), ChangeTables { change, deadline_ms: 10_000 });
@@ -152,4 +153,42 @@ fn a_node_that_was_paused_gives_no_value_a_time_to_live_that_has_ended() {
     }
     world.run_ms(8_000);
     assert_eq!(world.read(node(3), table, "k"), ["v"]);
+}
+
+#[test]
+fn a_node_that_was_down_gives_no_value_a_time_to_live_that_has_ended() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    alter_everywhere(&mut world, with_ttl(DefaultTtl::Milliseconds(5_000)));
+    alter_everywhere(&mut world, with_write_level(Level::One));
+    world.crash(node(1), false);
+    alter(&mut world, "t", with_ttl(DefaultTtl::Forever));
+    world.set_delay_us(50_000);
+    world.start(node(1));
+    let is_written = (0..1_000).any(|_| {
+        world.run_ms(5);
+        world.put(node(1), table, put("k", "v")).is_ok()
+    });
+    assert!(is_written);
+    world.run_ms(8_000);
+    assert_eq!(world.read(node(3), table, "k"), ["v"]);
+}
+
+#[test]
+fn a_node_that_was_paused_gives_no_step_of_a_transaction_a_time_to_live_that_has_ended() {
+    let mut bank = Bank::new(1);
+    bank.run(node(1), vec![bank.put("a", "v"), bank.put("b", "v")]);
+    alter_everywhere(&mut bank.world, with_ttl(DefaultTtl::Milliseconds(5_000)));
+    let names = Vec::from_iter((0..8).map(named));
+    let steps = Vec::from_iter(names.iter().map(|name| bank.put(name, "v")));
+    let call = bank.call(node(1), steps.clone());
+    bank.world.pause(node(1), 5_000);
+    alter(&mut bank.world, "t", with_ttl(DefaultTtl::Forever));
+    bank.world.run_ms(4_000);
+    let request = bank.world.send(node(1), call);
+    if bank.wait(request).is_err() {
+        bank.world.run_ms(1_500);
+        bank.run(node(1), steps);
+    }
+    bank.world.run_ms(8_000);
+    assert!(names.iter().all(|name| bank.read(name) == "v"));
 }
