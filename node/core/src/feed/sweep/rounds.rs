@@ -45,6 +45,16 @@ impl Rounds {
         self.waiting.is_empty() && self.untrimmed.is_empty() && self.running.is_empty()
     }
 
+    /// Stops waiting for the running tasks. [`Rounds::go_on`] repeats them.
+    pub(super) fn suspend(&mut self) {
+        for (key, errand) in std::mem::take(&mut self.running).into_values() {
+            match errand {
+                Errand::Round(task) => self.waiting.push((key, task)),
+                Errand::Read(time) => self.untrimmed.push((key, time)),
+            }
+        }
+    }
+
     /// Begins the tasks for which there is room.
     pub(super) fn go_on(&mut self, around: &mut Surroundings<'_, '_>) {
         let table = around.table.id;

@@ -6,6 +6,9 @@
 //! 4. **Rounds** are made for the keys that need them (see `comparison`). Go to step 3.
 //!
 //! If step 3 fails, the sweep pauses and goes to step 2. Each step has new numbers for its requests, so late answers find no step.
+//! Keys that keep failing in step 3 or 4 come last (see `postponement`).
+
+mod postponement;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +25,7 @@ use super::rounds::Rounds;
 use super::send;
 use super::waits::Wait;
 use crate::coordinator::operation::Job;
-use crate::messages::sweeps::{KeyRange, SweepAnswer, SweepQuestion};
+use crate::messages::sweeps::{KeyRange, Obstacle, SweepAnswer, SweepQuestion};
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone};
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
@@ -70,6 +73,10 @@ pub(super) struct Walk {
     /// Number of failures in a row, and the reason of the last one.
     failures: u32,
     wait: Option<Wait>,
+    /// Why keys were last postponed.
+    postponed_for: Option<Wait>,
+    /// The unfinished rounds of postponed stretches, by the beginning of the stretch.
+    suspended: BTreeMap<Bytes, (Rounds, Compared)>,
     advanced_at: Instant,
     saved_at: Instant,
 }
@@ -115,6 +122,8 @@ impl Walk {
             wake_at: Some(now),
             failures: 0,
             wait: None,
+            postponed_for: None,
+            suspended: BTreeMap::new(),
             advanced_at: now,
             saved_at: now,
         }
@@ -137,12 +146,13 @@ impl Walk {
 
     /// The swept part of the shard, in thousandths.
     pub(super) fn permille(&self) -> u64 {
-        if self.is_done() { 1_000 } else { self.shard.permille_at(self.progress.token()).into() }
+        if self.is_done() { 1_000 } else { self.progress.permille(self.shard) }
     }
 
     /// What the sweep waits for, if it has waited for long.
     pub(super) fn long_wait(&self, now: Instant) -> Option<&Wait> {
-        self.wait.as_ref().filter(|_| now.ms_since(self.advanced_at) >= LONG_WAIT_MS)
+        let present = self.wait.as_ref().filter(|_| now.ms_since(self.advanced_at) >= LONG_WAIT_MS);
+        present.or(self.postponed_for.as_ref())
     }
 
     /// Whether the present step has made the request with this number.
@@ -170,6 +180,7 @@ impl Walk {
                 }
                 self.fail(wait, around);
             }
+            Step::Rounds(..) if self.is_stuck_at_key(around) => self.postpone_rounds(around),
             Step::Rounds(..) => self.make_rounds(around),
             Step::Loading(_) | Step::Done => {}
         }
@@ -215,7 +226,7 @@ impl Walk {
             (Err(_), None) => None,
         };
         let stored = value.and_then(|value| Progress::decode(value, self.progress.sweep));
-        if let Some(stored) = stored.filter(|it| self.shard.has_token(it.token())) {
+        if let Some(stored) = stored.filter(|it| it.is_within(self.shard)) {
             self.progress = stored;
         }
         self.is_loaded = true;
@@ -239,15 +250,23 @@ impl Walk {
 
     /// Asks the replicas of the next virtual nodes for their keys, as far as the clearance allows it.
     fn list(&mut self, around: &mut Surroundings<'_, '_>) {
+        if let Some((rounds, compared)) = self.suspended.remove(&self.progress.from) {
+            self.step = Step::Rounds(rounds, compared);
+            self.note_advance(around);
+            return self.make_rounds(around);
+        }
         let Some(clearance) = &self.clearance else { return self.fence(around) };
         let (record, table) = (around.record, around.table);
         let first = record.vnodes.vnode_of(self.progress.token());
         let hindrance = |vnode: &VnodeIndex| clearance.hindrance(table.id, *vnode, record);
         if let Some(wait) = hindrance(&first) {
-            return self.fail(wait, around);
+            return self.fail_list(wait, around);
         }
         let end = self.shard.range(record.vnodes).end;
         let wanted = (first.0..end.min(first.0 + self.span)).map(VnodeIndex);
+        let wanted = wanted.take_while(|vnode| {
+            *vnode == first || self.progress.reaches(&vnode_range(record.vnodes, *vnode).0)
+        });
         let (mut shares, mut last) = (BTreeMap::<NodeId, Vec<_>>::new(), first);
         for vnode in wanted.take_while(|vnode| hindrance(vnode).is_none()) {
             for replica in record.primaries(vnode, table.placement()) {
@@ -270,13 +289,9 @@ impl Walk {
         {
             Ok(asked) => {
                 self.wake_at = Some(asked.at.plus_ms(self.list_ms));
-                self.step = Step::Listing(
-                    asked,
-                    Comparison::new(
-                        vnode_range(record.vnodes, last).1.filter(|_| last.0 + 1 < end),
-                    ),
-                    u8::MAX,
-                );
+                let until = vnode_range(record.vnodes, last).1.filter(|_| last.0 + 1 < end);
+                let until = until.iter().chain(self.progress.until()).min().cloned();
+                self.step = Step::Listing(asked, Comparison::new(until), u8::MAX);
             }
             Err(wait) => self.fail(wait, around),
         }
@@ -302,6 +317,9 @@ impl Walk {
             {
                 comparison.add(list);
                 *least = share_percent.min(*least);
+            }
+            (Step::Listing(..), SweepAnswer::Refused(Obstacle::Untrusted)) => {
+                return self.fail_list(Wait::Refused(from, Obstacle::Untrusted), around);
             }
             (_, SweepAnswer::Refused(obstacle)) => {
                 return self.fail(Wait::Refused(from, obstacle), around);
@@ -343,9 +361,8 @@ impl Walk {
     /// Chooses the number of virtual nodes for the next list. A replica lists its keys in vain if the list of another one ends
     /// before them, so this is not much more than the last lists have covered.
     fn adapt_span(&mut self, compared: &Compared, is_quick: bool, record: &ClusterRecord) {
-        let Some(until) = compared.until.clone() else { return };
-        let reached =
-            record.vnodes.vnode_of(Progress { from: until, ..self.progress.clone() }.token());
+        let Some(until) = &compared.until else { return };
+        let reached = record.vnodes.vnode_of(token_of(until));
         let covered = reached.0.saturating_sub(record.vnodes.vnode_of(self.progress.token()).0);
         self.span = if is_quick { 2 * covered } else { covered / 2 }.clamp(1, SPAN_MAX);
     }
@@ -361,12 +378,12 @@ impl Walk {
             *count = count.saturating_add(1);
         }
         let is_inside = |until: &Bytes| self.shard.has_token(token_of(until));
-        let Some(until) = compared.until.take().filter(is_inside) else {
+        if !self.progress.advance(compared.until.take().filter(is_inside)) {
             self.step = Step::Done;
+            self.postponed_for = None;
             return;
-        };
+        }
         let now = around.turn.instant();
-        self.progress.from = until;
         if now.ms_since(self.saved_at) >= SAVE_MS {
             self.save(around);
         }

@@ -7,11 +7,11 @@ use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::{
     Tracked, check_indexes, feed, finish_sweeps, first_coordinator, index, phases, problems,
-    registers, track, untracked, without_repair, write_documents,
+    progress, registers, sweeper, track, untracked, without_repair, write_documents,
 };
 use crate::closings::{begin, finish, often, recover_without};
 use crate::removals::{accept_losses, single};
-use crate::world::{World, named, node, options, put};
+use crate::world::{Put, World, key, named, node, options, put};
 
 /// Gives the table documents, a feed and an index. Returns the feed and the index.
 fn track_documents(it: &mut Tracked) -> Tracking {
@@ -145,4 +145,76 @@ fn an_operator_discards_the_events_if_a_lost_key_stops_the_end_of_a_feed() {
     it.world.put(node(1), it.table, put("k", "w")).expect("all nodes run");
     it.world.run_ms(500);
     assert_eq!(it.shown_events(), ["put k: again -> w"]);
+}
+
+/// The written document that a sweep meets first.
+fn first_document(it: &Tracked, count: usize) -> &'static str {
+    let token = |name: &&str| it.world.record(node(1)).token(name.as_bytes());
+    (0..count).map(named).min_by_key(token).expect("there are documents")
+}
+
+#[test]
+fn the_build_of_an_index_goes_on_after_a_lost_key() {
+    let mut it = registers(World::sized(7, 3, 64, without_repair));
+    write_documents(&mut it, 40);
+    let lost = first_document(&it, 40);
+    let sweeper = sweeper(&it);
+    track(&mut it, sweeper, index("a"));
+    while phases(&it, sweeper) != [Phase::Filling] {
+        it.world.run_us(100);
+    }
+    [1, 2].into_iter().for_each(|id| it.world.damage(node(id), it.table, lost));
+    it.world.run_ms(45_000);
+    let entries = it.tracking().indexes[0].id;
+    assert_eq!(it.world.keys_anywhere(entries).len(), 39);
+    assert_eq!(phases(&it, sweeper), [Phase::Filling]);
+    assert!(problems(&mut it).contains("the new index of table t waits for"));
+}
+
+#[test]
+fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_restart() {
+    for restarts in [false, true] {
+        let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
+        let mut it = untracked(World::sized(7, 3, 64, without_repair), pairs);
+        let sweeper = sweeper(&it);
+        let is_elsewhere = |name: &&str| !it.world.primaries(it.table, name).contains(&sweeper);
+        let token = |name: &&str| it.world.record(sweeper).token(name.as_bytes());
+        let name = (0..100).map(named).filter(is_elsewhere).min_by_key(token).expect("a third are");
+        let replicas = it.world.primaries(it.table, name);
+        let expiring = Put { ttl_ms: Some(600_000), ..put(name, "v") };
+        it.world.put(sweeper, it.table, expiring).expect("all nodes run");
+        it.world.cut(replicas[0], replicas[1]);
+        track(&mut it, sweeper, feed(1));
+        it.world.run_ms(45_000);
+        if restarts {
+            it.world.crash(sweeper, false);
+            it.world.start(sweeper);
+            it.world.run_ms(15_000);
+        }
+        let reached = progress(&mut it, sweeper);
+        assert!(matches!(reached, Some(500..=750)), "{reached:?}");
+        assert!(problems(&mut it).contains("of table t waits for a key"));
+        it.world.recover_all();
+        finish_sweeps(&mut it);
+        assert!(it.world.latest_state(it.table, &key(name)).versions()[0].due().is_some());
+    }
+}
+
+#[test]
+fn a_sweep_goes_on_after_a_virtual_node_that_cannot_be_listed() {
+    let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+    let mut it = untracked(World::sized(8, 3, 64, without_repair), lonely);
+    write_documents(&mut it, 10);
+    let lost = first_document(&it, 10);
+    let holder = it.world.primaries(it.table, lost)[0];
+    it.world.give_up(holder, it.table, lost);
+    let sweeper = sweeper(&it);
+    track(&mut it, sweeper, index("a"));
+    it.world.run_ms(40_000);
+    let reached = progress(&mut it, sweeper);
+    assert!(matches!(reached, Some(984..=985)), "{reached:?}");
+    assert!(problems(&mut it).contains(&format!("of table t waits for {holder}")));
+    accept_losses(&mut it.world, &[holder.0]);
+    finish_sweeps(&mut it);
+    assert_eq!(check_indexes(&mut it), 10);
 }
