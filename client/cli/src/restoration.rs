@@ -202,8 +202,9 @@ impl KnownNodes {
                 result => return result,
             }
         }
+        let nodes_ms = now_ms().saturating_sub(self.lead_ms);
         let (expiry, is_exact) = match value.expiry {
-            Expiry::AtMs(at_ms) => (Expiry::AfterMs(at_ms.saturating_sub(now_ms()).max(1)), false),
+            Expiry::AtMs(at_ms) => (Expiry::AfterMs(at_ms.saturating_sub(nodes_ms).max(1)), false),
             Expiry::Never => (Expiry::TableDefault, table.default_ttl_ms().is_none()),
             Expiry::TableDefault | Expiry::AfterMs(_) => (value.expiry, true),
         };

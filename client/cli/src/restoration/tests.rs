@@ -155,3 +155,12 @@ fn older_nodes_get_times_to_live_and_only_a_real_difference_is_called_inexact() 
         assert!(memory.stated.lock().unwrap().iter().all(is_known));
     }
 }
+
+#[test]
+fn a_clock_that_is_ahead_of_the_nodes_shortens_no_life() {
+    let nodes = KnownNodes { lead_ms: 7_200_000, ..KnownNodes::default() };
+    let memory = Memory { knows_only_ttl: true, ..Memory::default() };
+    assert!(replace(&nodes, &memory, &[value("a", Expiry::AtMs(now_ms() - 3_600_000))]));
+    let stated = memory.stated.lock().unwrap();
+    assert!(matches!(stated[..], [Expiry::AfterMs(3_000_000..=3_600_000)]), "{stated:?}");
+}

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use quoit_client::Expiry;
 
+use crate::clock::now_ms;
 use crate::restoration::StoredValue;
 
 /// A table in memory that takes its time and refuses some keys.
@@ -78,10 +79,19 @@ fn bad(line: u64) -> Row {
 }
 
 fn import(rows: Vec<Row>, on_error: OnError) -> (Result<FileEnd, CommandError>, Tally, Memory) {
+    import_with_lead(rows, on_error, 0)
+}
+
+fn import_with_lead(
+    rows: Vec<Row>,
+    on_error: OnError,
+    lead_ms: u64,
+) -> (Result<FileEnd, CommandError>, Tally, Memory) {
     let memory = Memory::default();
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let end = FileEnd::default();
     let mut writer = Writer::new(memory.clone(), 4, on_error);
+    writer.lead_ms = lead_ms;
     let result = runtime.block_on(async {
         let (sender, receiver) = mpsc::channel(2);
         sender.send(FromReader::Rows(rows)).await.expect("there is room");
@@ -196,4 +206,18 @@ fn siblings_need_a_siblings_table_and_expired_items_are_skipped() {
     assert_eq!((tally.written, tally.malformed, tally.expired), (0, 1, 1));
     assert!(tally.examples[0].1.contains("2 siblings"), "{:?}", tally.examples);
     assert!(memory.stored.lock().unwrap().is_empty());
+}
+
+#[test]
+fn rows_expire_by_the_clock_of_the_cluster() {
+    const HOUR_MS: u64 = 3_600_000;
+    let rows = [("live", 1), ("expired", 3)].map(|(key, hours_ago)| {
+        let mut row = good(1, key, "v");
+        row.item.as_mut().expect("a good row").1[0].expiry =
+            Expiry::AtMs(now_ms() - hours_ago * HOUR_MS);
+        row
+    });
+    let (_, tally, memory) = import_with_lead(rows.into(), OnError::Stop, 2 * HOUR_MS);
+    assert_eq!((tally.written, tally.expired), (1, 1));
+    assert!(memory.stored.lock().unwrap().contains_key(&b"live"[..]));
 }
