@@ -33,7 +33,7 @@ use clap::Args;
 use quoit_admin::stored_name;
 use quoit_cli::{
     CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, change_access,
-    remove_when_interrupted, run_to_end,
+    note, remove_when_interrupted, run_to_end,
 };
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, HybridTime, Key, Throttling, with_sources};
@@ -43,6 +43,7 @@ use tokio::sync::mpsc;
 
 use crate::backup::bucket::blocking;
 use clock::Clock;
+use coverage::Copies;
 use download::DownloadOptions;
 use expiry::Expiries;
 use folders::Folders;
@@ -132,13 +133,22 @@ async fn execute(
     let sources = folders.read(&scratch.path().join("intact"))?;
     let at_risk = folders.check_enough(&sources, arguments.allow_missing)?;
     let mut report = Report::new(&folders, tables, arguments.into.as_deref());
+    report.is_partial = !at_risk.is_empty() && !arguments.allow_missing;
+    let copies = if report.is_partial { Copies::of(at_risk.clone()) } else { Copies::default() };
     report.at_risk = at_risk;
+    report.unpublished = volumes::leave_out_short(&mut report.tables, &copies);
     let is_download = arguments.download.destination(&arguments.folders)?.is_some();
     let fails_test = folders.damaged_files() > 0 && !is_download && !arguments.allow_missing;
     let made = folders.made();
     let expiries = Expiries::new(made, report.tables.iter().map(|table| (table, table)));
-    let contents =
-        Contents { sources: sources.into(), record: folders.record.into(), made, expiries, clock };
+    let contents = Contents {
+        sources: sources.into(),
+        record: folders.record.into(),
+        made,
+        expiries,
+        copies,
+        clock,
+    };
     let Some(client) = client else {
         report.is_dry = true;
         count(&contents, &mut report)?;
@@ -198,7 +208,14 @@ struct Contents {
     /// When the snapshot was made.
     made: HybridTime,
     expiries: Expiries,
+    copies: Copies,
     clock: Clock,
+}
+
+impl Contents {
+    fn merge(&self) -> Merge<'_> {
+        Merge::new(&self.sources, &self.record, &self.expiries).requiring(self.copies.clone())
+    }
 }
 
 /// The tables to restore: all of the snapshot, or the one with this name.
@@ -217,7 +234,7 @@ fn selected_tables(record: &ClusterRecord, name: Option<&str>) -> Result<Vec<Tab
 /// Counts the keys that would be restored, for `--dry-run`.
 fn count(contents: &Contents, report: &mut Report) -> Result<(), CommandError> {
     let mut progress = Progress::new("count", None);
-    let mut merge = Merge::new(&contents.sources, &contents.record, &contents.expiries);
+    let mut merge = contents.merge();
     let wanted: BTreeSet<TableId> = report.tables.iter().map(|table| table.id).collect();
     let (mut bytes, mut keys) = (0, 0);
     while let Some(row) =
@@ -389,7 +406,7 @@ fn send_rows(
     wanted: &BTreeSet<TableId>,
     rows: &mpsc::Sender<Vec<Row>>,
 ) -> Result<MergeCounts, MergeError> {
-    let mut merge = Merge::new(&contents.sources, &contents.record, &contents.expiries);
+    let mut merge = contents.merge();
     let (mut batch, mut bytes) = (Vec::new(), 0);
     while let Some(row) = merge.next(contents.clock.now(), &|table| wanted.contains(&table))? {
         bytes += row.bytes();
@@ -425,6 +442,13 @@ async fn delete_others(
 ) -> Result<(), CommandError> {
     for &(id, target) in targets.iter().filter(|(_, target)| !target.is_new) {
         let table = contents.record.table_by_id(*id).expect("targets are of the record's tables");
+        if contents.copies.may_lack(table) {
+            note(&format!(
+                "--exact deletes nothing for {}, because the folders may lack keys",
+                table.name
+            ));
+            continue;
+        }
         let is_at_risk = report.at_risk.contains(&table.name);
         let mut is_wanted = |key: &Key| {
             // The cluster may have the last copy of a key that the folders lack.

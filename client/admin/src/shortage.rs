@@ -16,8 +16,8 @@ pub use parts::{parts_by_hold, shortages_of_parts};
 pub struct Shortage {
     /// The table's name.
     pub table: String,
-    /// Number of virtual nodes in which too many replicas are missing.
-    pub vnodes: u32,
+    /// The virtual nodes in which too many replicas are missing.
+    pub vnodes: BTreeSet<VnodeIndex>,
     /// The missing nodes, and in how many of these virtual nodes each one is missing.
     pub lacking: BTreeMap<NodeId, u32>,
 }
@@ -62,7 +62,7 @@ fn shortages_among<'a>(
                 .map_or(Vec::new(), |code| record.lacking_fragments((vnode, code), marking, has))
         };
         let is_available = |node, vnode| is_available(node, vnode, table);
-        let (mut vnodes, mut lacking) = (0, BTreeMap::new());
+        let (mut vnodes, mut lacking) = (BTreeSet::new(), BTreeMap::new());
         for vnode in record.vnodes.all() {
             let replicas: Vec<NodeId> = match options.sloppy {
                 false => record.primaries(vnode, table.placement()).collect(),
@@ -78,11 +78,11 @@ fn shortages_among<'a>(
             };
             let absent = if is_short { absent } else { lacking_fragments(vnode) };
             if !absent.is_empty() {
-                vnodes += 1;
+                vnodes.insert(vnode);
                 absent.into_iter().for_each(|node| *lacking.entry(node).or_default() += 1);
             }
         }
-        if vnodes > 0 {
+        if !vnodes.is_empty() {
             shortages.push(Shortage { table: table.name.clone(), vnodes, lacking });
         }
     }
@@ -136,7 +136,7 @@ mod tests {
         let missing = |nodes: &[u64]| {
             let nodes: Vec<_> = nodes.iter().map(|id| NodeId(*id)).collect();
             let shortages = shortages(&record, |node, _, _| !nodes.contains(&node));
-            shortages.into_iter().map(|it| (it.table, it.vnodes)).collect::<Vec<_>>()
+            shortages.into_iter().map(|it| (it.table, it.vnodes.len())).collect::<Vec<_>>()
         };
         // N=3, W=quorum; and N=3, W=all.
         assert_eq!(missing(&[]), []);
@@ -151,7 +151,7 @@ mod tests {
         record.tables[0].options.sloppy = true;
         let found = shortages(&record, |node, vnode, _| node != NodeId(3) || vnode.0 > 0);
         assert_eq!(found.len(), 1);
-        assert_eq!((found[0].vnodes, &found[0].lacking), (1, &[(NodeId(3), 1)].into()));
+        assert_eq!((found[0].vnodes.len(), &found[0].lacking), (1, &[(NodeId(3), 1)].into()));
     }
 
     #[test]

@@ -40,12 +40,13 @@ pub(super) async fn audit(
         record(Kind::Fail, SNAPSHOT.into(), Details::of(error.to_string()));
         return Ok(());
     }
-    if !restore_intact(cluster).await? {
-        record(
-            Kind::Fail,
-            SNAPSHOT.into(),
-            Details::of("several parts have damaged files".to_owned()),
-        );
+    if let Err(error) = restore(cluster).await {
+        // Only damage by a nemesis, on several nodes, may leave keys with too few copies.
+        let damaged = cluster.nodes.iter().filter(|node| node.was_damaged).count();
+        if damaged < 2 || !error.to_string().contains("damaged: ") {
+            return Err(error);
+        }
+        record(Kind::Fail, SNAPSHOT.into(), Details::of(error.to_string()));
         return Ok(());
     }
     let table = table_of(client, RESTORED).await?.with_timeout(TIMEOUT);
@@ -58,32 +59,16 @@ pub(super) async fn audit(
     Ok(())
 }
 
-/// Restores from all folders. If the command names damage that a nemesis has caused, it is repeated without these folders, as it
-/// advises. Returns whether enough folders were left.
-async fn restore_intact(cluster: &Cluster) -> Result<bool, ClusterError> {
+async fn restore(cluster: &Cluster) -> Result<(), ClusterError> {
     let folder = |at: usize| cluster.nodes[at].data().join("snapshots").join(SNAPSHOT);
-    let folders = cluster.inside().into_iter().filter(|at| folder(*at).exists());
-    let folders: Vec<_> =
-        folders.map(|at| (at, folder(at).to_string_lossy().into_owned())).collect();
-    let Err(error) = restore(cluster, &folders).await else { return Ok(true) };
-    let text = error.to_string();
-    let (damaged, intact): (Vec<_>, Vec<_>) = folders.into_iter().partition(|(at, folder)| {
-        cluster.nodes[*at].was_damaged && text.contains(&format!("damaged: {folder}/"))
-    });
-    match damaged.len() {
-        0 => Err(error),
-        1 => restore(cluster, &intact).await.map(|()| true),
-        _ => Ok(false),
-    }
-}
-
-async fn restore(cluster: &Cluster, folders: &[(usize, String)]) -> Result<(), ClusterError> {
+    let folders = cluster.inside().into_iter().map(folder).filter(|it| it.exists());
+    let folders = Vec::from_iter(folders.map(|it| it.to_string_lossy().into_owned()));
     let accounts = Workload::Bank.name();
     for (table, into) in
         [(accounts.to_owned(), RESTORED.to_owned()), (receipts_of(accounts), receipts_of(RESTORED))]
     {
         let mut arguments = vec!["restore", "--table", &table, "--into", &into];
-        arguments.extend(folders.iter().map(|(_, folder)| folder.as_str()));
+        arguments.extend(folders.iter().map(String::as_str));
         cluster.operate(&arguments, TIMEOUT).await?;
     }
     Ok(())

@@ -10,6 +10,49 @@ use quoit_storage::layout::StoredKey;
 
 use super::merge::Source;
 
+/// Judges single keys of the tables that have a shortage. A gap covers only a part of a virtual node, so most of their keys have enough copies.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Copies {
+    /// The names of the tables whose keys are judged.
+    tables: Vec<String>,
+    /// The shortages of keys that lie in gaps of exactly these nodes.
+    judged: BTreeMap<Vec<NodeId>, Vec<Shortage>>,
+}
+
+impl Copies {
+    pub(super) fn of(tables: Vec<String>) -> Self {
+        Self { tables, judged: BTreeMap::new() }
+    }
+
+    /// Whether keys of a table may be left out: for their own copies, or for those of a transaction's decision.
+    pub(super) fn may_lack(&self, table: &Table) -> bool {
+        self.tables.contains(&table.name) || (table.has_transactions() && !self.tables.is_empty())
+    }
+
+    /// Whether the folders may lack an acknowledged write of a key.
+    pub(super) fn lack(
+        &mut self,
+        sources: &[Source],
+        record: &ClusterRecord,
+        key: &StoredKey,
+    ) -> bool {
+        let Some(stored) = record.table_by_id(key.table()) else { return false };
+        let table = stored.owner.and_then(|owner| record.table_by_id(owner)).unwrap_or(stored);
+        if !self.tables.contains(&table.name) {
+            return false;
+        }
+        let has_gap = |it: &&Source| {
+            it.frozen.is_in_gap(key) || (table.options.sloppy && it.frozen.has_gap_in_stand_ins())
+        };
+        let nodes = sources.iter().filter(has_gap).map(|it| it.node).collect();
+        let found = self.judged.entry(nodes).or_insert_with_key(|nodes| {
+            shortages_with_gaps(sources, |node, _| nodes.contains(&node))
+        });
+        let vnode = record.vnodes.vnode_of(key.token());
+        found.iter().any(|it| it.table == table.name && it.vnodes.contains(&vnode))
+    }
+}
+
 /// The stored tables that the restore of one table reads, ascending.
 pub(super) fn tables_for(record: &ClusterRecord, table: &Table) -> Vec<TableId> {
     let mut ids: Vec<TableId> = with_contents(table).collect();
@@ -33,16 +76,22 @@ pub(super) fn shortages(sources: &[Source], record: &ClusterRecord) -> Vec<Short
     }
     let mut all = Vec::new();
     for (gaps, names) in by_gaps {
-        let records = sources.iter().map(|it| (it.node, &it.record)).collect();
-        let found = shortages_of_parts(records, |node, vnode, placement| {
-            gaps.binary_search(&(node, vnode)).is_err()
-                && sources
-                    .iter()
-                    .any(|it| it.node == node && it.frozen.is_trusted(vnode, placement))
-        });
+        let found =
+            shortages_with_gaps(sources, |node, vnode| gaps.binary_search(&(node, vnode)).is_ok());
         all.extend(found.into_iter().filter(|it| names.contains(&it.table.as_str())));
     }
     all
+}
+
+fn shortages_with_gaps(
+    sources: &[Source],
+    has_gap: impl Fn(NodeId, VnodeIndex) -> bool,
+) -> Vec<Shortage> {
+    let records = sources.iter().map(|it| (it.node, &it.record)).collect();
+    shortages_of_parts(records, |node, vnode, placement| {
+        !has_gap(node, vnode)
+            && sources.iter().any(|it| it.node == node && it.frozen.is_trusted(vnode, placement))
+    })
 }
 
 /// Whether all replicas of a key have a folder that counts for it.

@@ -1,6 +1,6 @@
 //! The folders of a snapshot. Checks that they belong together, and that what is intact in them has all acknowledged writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use quoit_admin::{list_text, parts_by_hold, shortages_of_parts};
@@ -107,7 +107,7 @@ impl Folders {
             return Ok(());
         }
         let split = if self.record.has_decisions() { "transactions" } else { "objects" };
-        let Some(kept) = groups.iter().find(|group| self.are_enough(group)) else {
+        let Some(kept) = groups.iter().find(|group| self.lacking_beside(group).is_empty()) else {
             let cause = format!(
                 "the parts of {} were made outside of the snapshot's hold",
                 list_text(&outside)
@@ -131,11 +131,12 @@ impl Folders {
         Ok(())
     }
 
-    /// Whether the parts of these nodes have enough replicas, if they turn out to be intact.
-    fn are_enough(&self, nodes: &[NodeId]) -> bool {
+    /// The nodes for want of whose parts those of `nodes` have too few replicas, even if they turn out to be intact.
+    fn lacking_beside(&self, nodes: &[NodeId]) -> BTreeSet<NodeId> {
         let parts = self.snapshots.iter().filter(|(node, _)| nodes.contains(node));
         let records = parts.map(|(node, it)| (*node, &it.manifest.record)).collect();
-        !shortages_of_parts(records, |_, _, _| true).iter().any(|it| self.matters(it))
+        let short = shortages_of_parts(records, |_, _, _| true).into_iter();
+        short.filter(|it| self.matters(it)).flat_map(|it| it.lacking.into_keys()).collect()
     }
 
     /// Whether a shortage concerns the restore. The decisions about a table's intents may lie beside any table with transactions.
@@ -213,8 +214,8 @@ impl Folders {
         self.snapshots.iter().map(source).collect()
     }
 
-    /// Fails if acknowledged writes may be missing from the folders, and says which folders to add. With
-    /// `allow_missing`, only prints this, and returns the names of these tables.
+    /// Prints and returns the names of the tables whose acknowledged writes the folders may lack. Without `allow_missing`, fails if
+    /// too few folders were named: unlike damage, the user can correct that before anything is written.
     pub(super) fn check_enough(
         &self,
         sources: &[Source],
@@ -231,12 +232,17 @@ impl Folders {
             note(&format!(
                 "acknowledged writes{split} may be missing, so outdated or deleted values may come back: {text}"
             ));
-            return Ok(short.into_iter().map(|it| it.table).collect());
+        } else if self.lacking_beside(&self.nodes()).len() <= self.unreadable {
+            note(&format!(
+                "the folders may lack acknowledged writes{split}, so keys with too few intact copies are left out: {text}"
+            ));
+        } else {
+            return Err(CommandError::BadInput(format!(
+                "the folders may lack acknowledged writes{split}, and nothing was restored: {text}; name intact \
+                 folders of these nodes, restore other tables with --table, or restore what there is with --allow-missing"
+            )));
         }
-        Err(CommandError::BadInput(format!(
-            "the folders may lack acknowledged writes{split}, and nothing was restored: {text}; name intact \
-             folders of these nodes, restore other tables with --table, or restore what there is with --allow-missing"
-        )))
+        Ok(short.into_iter().map(|it| it.table).collect())
     }
 }
 
@@ -302,7 +308,7 @@ fn describe(shortage: &Shortage) -> String {
     format!(
         "table {} in {} virtual nodes, whose replicas on {} are missing or were damaged",
         shortage.table,
-        shortage.vnodes,
+        shortage.vnodes.len(),
         lacking.join(", ")
     )
 }

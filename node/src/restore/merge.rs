@@ -23,6 +23,7 @@ use quoit_storage::store::{FrozenRow, Known, Stream};
 use quoit_storage::version::{Content, OutOfLineValue, Version};
 use quoit_storage_files::snapshot::FrozenShards;
 
+use super::coverage::Copies;
 use super::expiry::Expiries;
 use super::write::key_text;
 
@@ -30,7 +31,7 @@ use super::write::key_text;
 const ROWS_MAX: usize = 256;
 /// Approximate maximum size of these rows, in bytes.
 const BYTES_MAX: usize = 1 << 20;
-/// Maximum number of lost keys that are named. All are counted.
+/// Maximum number of lost keys that are named, and of keys that are left out. All are counted.
 const NAMED_MAX: u64 = 100;
 
 /// The opened folder of one node.
@@ -62,6 +63,8 @@ pub(super) struct MergeCounts {
     pub(super) lost: u64,
     /// The tables of the lost keys.
     pub(super) lost_in: BTreeSet<TableId>,
+    /// Keys with too few intact copies. Keys of which no row is left are unknown, and not counted.
+    pub(super) left_out: u64,
     /// Rows that were damaged on their node before the snapshot. The rows of other nodes are used instead.
     pub(super) damaged: u64,
 }
@@ -88,6 +91,7 @@ pub(super) struct Merge<'a> {
     sources: &'a [Source],
     record: &'a ClusterRecord,
     expiries: &'a Expiries,
+    copies: Copies,
     cursors: Vec<Cursor>,
     pub(super) counts: MergeCounts,
 }
@@ -117,9 +121,15 @@ impl<'a> Merge<'a> {
             sources,
             record,
             expiries,
+            copies: Copies::default(),
             cursors: cursors.collect(),
             counts: MergeCounts::default(),
         }
+    }
+
+    /// Leaves out the keys that have too few copies. What is left of them may be an outdated or deleted value.
+    pub(super) fn requiring(self, copies: Copies) -> Self {
+        Self { copies, ..self }
     }
 
     /// The next key to restore, with the values that are live at `now`. Skips tables that `wants` refuses.
@@ -143,6 +153,15 @@ impl<'a> Merge<'a> {
             }
             let damaged = gathered.rows.iter().filter(|(_, row)| row.is_damaged).count();
             self.counts.damaged += damaged as u64;
+            let key = Key { partition: gathered.key.partition(), sort: gathered.key.sort() };
+            if self.copies.may_lack(table) && self.lacks_copies(table, &gathered) {
+                self.counts.left_out += 1;
+                if self.counts.left_out <= NAMED_MAX {
+                    let key = key_text(table, &key);
+                    note(&format!("{key} of {} has too few intact copies", table.name));
+                }
+                continue;
+            }
             let pairs = pairs(self.sources, self.record, table, &gathered)?;
             let (mut values, mut is_lost) = (Vec::new(), pairs.is_none());
             for version in pairs.iter().flatten() {
@@ -156,7 +175,6 @@ impl<'a> Merge<'a> {
                 let expiry = self.expiries.of(id, version, &bytes, now);
                 values.extend(expiry.map(|expiry| StoredValue { bytes, expiry }));
             }
-            let key = Key { partition: gathered.key.partition(), sort: gathered.key.sort() };
             if is_lost {
                 self.counts.lost += 1;
                 self.counts.lost_in.insert(id);
@@ -180,6 +198,18 @@ impl<'a> Merge<'a> {
             return Ok(Some(Row { table: id, key, values, object_bytes }));
         }
         Ok(None)
+    }
+
+    /// Whether a key, or the decision about its intent, has too few copies.
+    fn lacks_copies(&mut self, table: &quoit_ring::Table, gathered: &Gathered) -> bool {
+        let Self { sources, record, copies, .. } = self;
+        let state = known(sources, record, table, gathered).set;
+        let decision = state.intent().filter(|it| it.write.is_some()).and_then(|intent| {
+            let Key { partition, sort } = key_of(&intent.owner.decision);
+            StoredKey::new(record.token(&partition), intent.owner.decision.table, &partition, &sort)
+                .ok()
+        });
+        decision.iter().chain([&gathered.key]).any(|key| copies.lack(sources, record, key))
     }
 
     /// Takes all rows of the smallest key that was not taken yet.

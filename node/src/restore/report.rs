@@ -23,6 +23,8 @@ pub(super) struct Report {
     damaged_files: u64,
     /// The tables whose acknowledged writes the folders may lack.
     pub(super) at_risk: Vec<String>,
+    /// Whether the keys of these tables are left out that have too few intact copies.
+    pub(super) is_partial: bool,
     /// What the operator must know about lifecycle rules and expiry.
     pub(super) warnings: Vec<String>,
     /// The volumes, clones and snapshots that were published, by their old table.
@@ -58,6 +60,7 @@ impl Report {
             file_bytes,
             damaged_files: folders.damaged_files(),
             at_risk: Vec::new(),
+            is_partial: false,
             warnings,
             images: BTreeMap::new(),
             unpublished: Vec::new(),
@@ -100,6 +103,7 @@ impl Report {
         if output.is_json() {
             output.json(&self.json(
                 result.is_ok()
+                    && !self.is_partial
                     && self.refusals.count == 0
                     && self.counts.lost == 0
                     && self.unpublished.is_empty(),
@@ -125,6 +129,18 @@ impl Report {
                 "run the same command again to continue: it skips what is restored already",
             )
         })?;
+        if self.is_partial {
+            self.refusals
+                .first
+                .iter()
+                .for_each(|first| note(&format!("the cluster has refused the {first}")));
+            return Err(CommandError::BadInput(format!(
+                "only the keys with enough intact copies {} restored: keys of {} may be missing; add intact folders, or \
+                 restore what is left of these keys with --allow-missing",
+                if self.is_dry { "would be" } else { "are" },
+                self.at_risk.join(", ")
+            )));
+        }
         if let Some(first) = &self.refusals.first {
             let keys = count_of(self.refusals.count, "key");
             return Err(CommandError::BadInput(if self.refusals.is_tracked {
@@ -177,6 +193,10 @@ impl Report {
                 "of these, {} had a value whose time to live has ended\n",
                 count_text(expired)
             ));
+        }
+        if self.counts.left_out > 0 {
+            let keys = count_of(self.counts.left_out, "key");
+            text.push_str(&format!("{keys} with too few intact copies: left out\n"));
         }
         if self.deleted > 0 {
             text.push_str(&format!(
@@ -271,6 +291,7 @@ impl Report {
             "keys_expired": expired,
             "keys_deleted": self.deleted,
             "keys_lost": lost,
+            "keys_left_out": self.counts.left_out,
             "keys_refused": self.refusals.count,
             "damaged_records": damaged,
             "damaged_files": self.damaged_files,

@@ -12,8 +12,18 @@ use quoit_ring::{Table, TableId};
 use quoit_volumes::{Restoration, Volumes};
 
 use super::Contents;
+use super::coverage::Copies;
 use super::report::Report;
 use super::write::Target;
+
+/// Removes the tables of volumes that lack copies, and returns a reason for each. A volume would show older data in place of a piece
+/// that is left out, and an outdated catalog may name pieces that are gone.
+pub(super) fn leave_out_short(tables: &mut Vec<Table>, copies: &Copies) -> Vec<String> {
+    let short = tables.extract_if(.., |table| table.has_volumes && copies.may_lack(table));
+    short
+        .map(|it| format!("no volume of {} is restored, because copies are missing", it.name))
+        .collect()
+}
 
 /// The names that the images of an old table get in the table `name`.
 pub(super) async fn images(

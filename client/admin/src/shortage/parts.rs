@@ -42,8 +42,11 @@ pub fn shortages_of_parts(
     };
     let mut shortages = judged_by(latest);
     for table in needed_tables(latest).filter(|table| has_lost_replicas(earliest, latest, table)) {
-        if shortages.iter().all(|it| it.table != table.name) {
-            shortages.extend(judged_by(earliest).into_iter().filter(|it| it.table == table.name));
+        for earlier in judged_by(earliest).into_iter().filter(|it| it.table == table.name) {
+            match shortages.iter_mut().find(|it| it.table == table.name) {
+                Some(known) => known.vnodes.extend(earlier.vnodes),
+                None => shortages.push(earlier),
+            }
         }
     }
     shortages

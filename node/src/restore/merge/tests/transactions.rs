@@ -126,3 +126,16 @@ fn an_intent_takes_effect_if_the_latest_decision_in_any_folder_commits_it() {
         |name| is_live(&sources, &record, &record.tables[0], &key(name), &expiries, now).unwrap();
     assert_eq!(["committed", "deleted"].map(is_live), [true, false]);
 }
+
+#[test]
+fn a_key_is_left_out_if_the_decision_about_its_intent_has_too_few_copies() {
+    let Key { partition, sort } = key_of(&decision_key("doubtful"));
+    let lost = [StoredKey::new(record().token(&partition), DECISIONS, &partition, &sort).unwrap()];
+    let sources = [1, 2].map(|id| {
+        let mut node = Node::new(id);
+        node.intend("doubtful", Some("new"));
+        node.intend("open", Some("new"));
+        gaps::with_gaps_at(node, &lost, &with_transactions())
+    });
+    assert_eq!(gaps::restored(sources.into()), (vec!["open".into()], 1));
+}
