@@ -295,8 +295,13 @@ async fn run_node(
     let (own, all) = ((config.node.id, identity.boot_count), running_directories.clone());
     let further = transports.iter().skip(1).flat_map(|it| it.local_address()).map(|it| it.port());
     let taken = Ports { listen: place.listen, own: further.collect(), reserved };
-    let split =
-        SplitCheck { source: options.source.clone(), config: config.clone(), ports: taken, tables };
+    let split = SplitCheck {
+        source: options.source.clone(),
+        config: config.clone(),
+        ports: taken,
+        tables,
+        gateway: gateway.clone(),
+    };
     let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone(), split);
     let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
     tokio::spawn(disk_service.clone().answer_all(questions, answered));

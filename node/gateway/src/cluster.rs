@@ -195,6 +195,11 @@ impl GatewayIdentity {
             false
         });
     }
+
+    /// Connects a further client with the certificates of this node, however many attempts that takes.
+    pub async fn connect(&self) -> Client {
+        connect(self.0.subscribe()).await.client
+    }
 }
 
 impl ClusterAccess {

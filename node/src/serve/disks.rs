@@ -131,7 +131,17 @@ impl DiskService {
         while let Some(question) = questions.recv().await {
             let DiskQuestion { connection, request, action, on_success } = question;
             let service = self.clone();
-            let Ok(message) = spawn_blocking(move || service.answer(&action)).await else { return };
+            let asked = action.clone();
+            let Ok(mut message) = spawn_blocking(move || service.answer(&asked)).await else {
+                return;
+            };
+            // The request is the split itself. Clients of earlier releases have asked no member before.
+            if let (DisksAction::CheckSplit(count), Some(_)) = (action, &on_success)
+                && !matches!(message, ClientResponse::Failure(_))
+                && let Some(reasons) = self.split.objections(count).await
+            {
+                message = not_done(FailureCode::Invalid, reasons).into();
+            }
             let is_refused = matches!(message, ClientResponse::Failure(_));
             let answer = match on_success.filter(|_| !is_refused) {
                 Some(event) => SnapshotAnswer::ToCore(*event),

@@ -6,13 +6,18 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Weak;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
+use futures_util::future::join_all;
+use quoit_client::{FailureCode, MembersError};
 use quoit_core::record::RECORD_FILE;
+use quoit_gateway::GatewayIdentity;
+use quoit_protocol::disks::DisksAction;
 use quoit_ring::{ShardCount, ShardId, VnodeCount, bytes_text, with_sources};
 use quoit_server::directories::{Directories, Directory};
 use quoit_storage::store;
 use quoit_storage_files::tables::Tables;
+use tokio::time::{Instant, timeout_at};
 
 use super::data::{open_tables, store_options};
 use super::shards::port_of;
@@ -23,6 +28,9 @@ use crate::disks::DataDirectories;
 use crate::shard_folders::copying::copy_bytes;
 use crate::shard_folders::folder_of;
 
+/// How long a node waits for the checks of the other members. The client that has asked for the split waits meanwhile.
+const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Checks whether a running node could start with more shards.
 pub(super) struct SplitCheck {
     pub(super) source: Source,
@@ -31,6 +39,7 @@ pub(super) struct SplitCheck {
     pub(super) ports: Ports,
     /// The tables of each shard, which know the reserve of their file system.
     pub(super) tables: Vec<Weak<Tables>>,
+    pub(super) gateway: GatewayIdentity,
 }
 
 /// The UDP ports that a node knows to be taken on its host.
@@ -60,6 +69,30 @@ impl SplitCheck {
         shortages.extend(Descriptors::of_process().shortage(count));
         shortages.extend(self.ports.shortage(count, config.node.shard_port));
         if shortages.is_empty() { Ok(()) } else { Err(shortages.join("; ")) }
+    }
+
+    /// What the other members say that they lack for `count` shards. Members of earlier releases cannot check themselves, and the
+    /// core refuses a split while a member is down.
+    pub(super) async fn objections(&self, count: ShardCount) -> Option<String> {
+        let deadline = Instant::now() + OTHERS_TIMEOUT;
+        let client = timeout_at(deadline, self.gateway.connect()).await.ok()?;
+        let record = client.record();
+        let members = record.members.iter().map(|member| member.id);
+        let others = members.filter(|it| *it != self.config.node.id && !record.is_dead(*it));
+        let asked = others.map(|node| {
+            let check = timeout_at(deadline, client.disks(node, DisksAction::CheckSplit(count)));
+            async move {
+                match check.await {
+                    Ok(Err(MembersError::Refused { code: FailureCode::Invalid, message })) => {
+                        Some(format!("{node}: {message}"))
+                    }
+                    _ => None,
+                }
+            }
+        });
+        let reasons = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        tokio::spawn(async move { client.close().await });
+        (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
     /// Reads and checks the configuration and the certificates, as the start after the split will.
