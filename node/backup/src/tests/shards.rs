@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
 use crate::Host;
-use crate::agent::{Agent, Step};
+use crate::agent::{Agent, Step, make_room};
 use crate::part::{Distrust, Part};
 use crate::spool::SnapshotSpool;
 
@@ -194,4 +194,41 @@ fn backups_across_a_split_upload_each_file_once_and_delete_only_what_has_expired
     let left = paths.iter().map(|path| path.rsplit('/').next().unwrap().to_owned());
     let named: BTreeSet<String> = last.objects().map(|(object, _)| object).collect();
     assert_eq!(BTreeSet::from_iter(left), named);
+}
+
+/// A node whose free space is below the reserve.
+struct FullNode(Arc<RealNode>);
+
+impl Host for FullNode {
+    fn now(&self) -> WallTime {
+        self.0.now()
+    }
+
+    fn snapshot(&self, into: &Snapshots, name: SnapshotName, id: u64) -> Result<Duration, String> {
+        self.0.snapshot(into, name, id)
+    }
+
+    fn hold_tables(&self) -> Vec<HeldTables> {
+        let mut held = self.0.hold_tables();
+        held[0].is_disk_full = true;
+        held
+    }
+}
+
+#[test]
+fn a_part_that_shares_all_its_files_with_the_store_is_given_up_only_on_a_full_disk() {
+    let top = tempfile::tempdir().unwrap();
+    let record = World::new(1, false).record;
+    let node =
+        Arc::new(RealNode { directory: top.path().to_owned(), record, shards: Mutex::default() });
+    node.open(ShardCount::ONE);
+    node.write(1);
+    let folder = top.path().join("backups");
+    let time = BackupTime(1_800_000_000);
+    let spool = SnapshotSpool::new(&folder, node.clone());
+    spool.make(time, |_| Ok(())).unwrap();
+    assert_eq!(make_room(&spool).unwrap(), []);
+    let full = SnapshotSpool::new(&folder, Arc::new(FullNode(node)));
+    assert_eq!(make_room(&full).unwrap(), [time]);
+    assert_eq!(make_room(&full).unwrap(), [], "the part is gone");
 }
