@@ -46,6 +46,8 @@ pub(crate) struct Notices {
     pub(crate) disk_space: Option<DiskSpace>,
     /// The driver's warning that the space of the disk is short.
     pub(crate) space_problem: Option<String>,
+    /// The driver's report that damage may have destroyed writes that this node kept for other nodes.
+    pub(crate) lost_stand_ins: Option<String>,
     /// See [`crate::NodeCore::set_reload_refusal`].
     pub(crate) reload_refusal: Option<String>,
     /// See [`crate::NodeCore::set_shared_id`].

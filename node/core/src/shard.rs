@@ -127,8 +127,6 @@ pub(crate) struct Shard {
     pub(crate) scrub: Scrub,
     pub(crate) cleanup: Cleanup,
     pub(crate) membership: Membership,
-    /// Damaged blocks of the tables that wait until the other replicas can replace them.
-    pub(crate) removal: Option<Removal>,
     /// Earliest time of the next exchanges that refill this node, if regular exchanges are switched off.
     pub(crate) refill_at: Instant,
 }
@@ -188,7 +186,6 @@ impl Shard {
             sweep_questions: SweepQuestions::default(),
             waiting_losses: BTreeSet::new(),
             given_up: BTreeSet::new(),
-            removal: None,
             refill_at: now.plus_ms(FIRST_REFILL_MS),
         }
     }
@@ -211,14 +208,4 @@ pub(crate) struct LeaseRenewal {
     pub(crate) wanted: HybridTime,
     /// Earliest time of the next request, after a lease could not be saved.
     pub(crate) not_before: Instant,
-}
-
-/// A request to give up damaged blocks.
-pub(crate) struct Removal {
-    /// The virtual nodes with keys of the blocks.
-    pub(crate) vnodes: BTreeSet<VnodeIndex>,
-    /// Comparisons that began earlier do not count.
-    pub(crate) since: HybridTime,
-    /// When the comparisons were requested last.
-    pub(crate) compared_at: Instant,
 }

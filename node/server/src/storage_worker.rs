@@ -276,9 +276,9 @@ impl StorageWorker {
     }
 
     /// If damaged blocks of the tables can only be removed with the keys in them, asks `may_give_up` whether this replica
-    /// may lose these ranges of stored keys. Call this about once a second. The first `delay` calls for some ranges ask nothing.
-    pub fn decide_removal(&self, delay: usize, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
-        self.removal.decide(delay, may_give_up);
+    /// may lose these ranges of stored keys. Otherwise passes no ranges. Call this about once a second.
+    pub fn decide_removal(&self, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
+        self.removal.decide(may_give_up);
     }
 
     /// What the compaction thread has found out about damage.

@@ -79,6 +79,7 @@ impl NodeCore {
         )));
         self.forget_lost_data(now);
         self.wake_membership(now);
+        self.shard.anti_entropy.removal.take_if(|it| it.is_agreed);
         self.shard.recovery.begin(distrusted.into_iter());
         self.check_labels_of_lost();
         self.follow_owners();

@@ -8,14 +8,13 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, NodeId, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
 use super::NodeCore;
-use crate::repair::anti_entropy::Wanted;
+use crate::repair::anti_entropy::{Removal, Wanted};
 use crate::repair::scrub::{FileState, damaged::is_replica_of};
-use crate::shard::Removal;
 use crate::time::Now;
 
 /// How often the comparisons are requested, in milliseconds.
@@ -29,8 +28,15 @@ impl NodeCore {
     }
 
     /// Sets whether the driver still verifies files, and whether damaged files wait for their repair.
-    pub fn set_file_state(&mut self, is_verifying: bool, has_damage: bool) {
-        self.shard.scrub.files = FileState { is_verifying, has_damage };
+    pub fn set_file_state(&mut self, is_verifying: bool, has_damage: bool, now: Now) {
+        let damaged_since =
+            has_damage.then(|| self.shard.scrub.files.damaged_since.unwrap_or(now.instant));
+        self.shard.scrub.files = FileState { is_verifying, damaged_since };
+    }
+
+    /// Sets the text with which the node's status reports lost writes that this node kept for other nodes.
+    pub fn set_lost_stand_ins(&mut self, problem: Option<String>) {
+        self.observer.notices.lost_stand_ins = problem;
     }
 
     /// Has keys rebuilt whose data the files lack.
@@ -40,33 +46,34 @@ impl NodeCore {
     }
 
     /// Whether this replica may give up everything that it holds in these ranges of stored keys. The first call for a
-    /// range begins the comparisons on which the answer depends, so repeat the call about once a second.
+    /// range begins the comparisons on which the answer depends, so repeat the call about once a second. Other replicas
+    /// may wait for this one, so call it without ranges once nothing is to be given up any more.
     pub fn may_give_up(&mut self, lost: &[Range<Bytes>], now: Now) -> bool {
         let Some(record) = self.cluster.consensus.current() else { return false };
         let vnodes = vnodes_of(lost, record.vnodes);
-        let compare = match &mut self.shard.removal {
-            Some(removal) if removal.vnodes == vnodes => {
-                let is_due = now.instant.ms_since(removal.compared_at) >= COMPARE_EVERY_MS;
-                if is_due {
-                    removal.compared_at = now.instant;
-                }
-                is_due
-            }
-            other => {
-                let since = self.shard.clock.read(now.wall);
-                *other = Some(Removal { vnodes, since, compared_at: now.instant });
-                true
-            }
-        };
-        let is_replaceable = self.shard.removal.as_ref().is_some_and(|removal| {
-            removal.vnodes.iter().all(|vnode| self.is_replaceable(*vnode, removal.since))
-        });
-        if is_replaceable {
-            self.shard.removal = None;
-        } else if compare {
+        let time = self.shard.clock.read(now.wall);
+        let earlier = self.shard.anti_entropy.removal.take();
+        let mut removal = earlier
+            .filter(|it| it.vnodes == vnodes && !it.is_agreed)
+            .unwrap_or(Removal { vnodes, since: time, compare_at: now.instant, is_agreed: false });
+        removal.is_agreed =
+            removal.vnodes.iter().all(|vnode| self.is_replaceable(*vnode, removal.since));
+        if !removal.is_agreed && removal.compare_at <= now.instant && removal.since <= time {
+            removal.compare_at = now.instant.plus_ms(COMPARE_EVERY_MS);
             self.shard.anti_entropy.run(Wanted::default(), now.instant);
         }
-        is_replaceable
+        self.shard.anti_entropy.removal.insert(removal).is_agreed
+    }
+
+    /// Compares again if a peer waits for this replica's refill in these virtual nodes. The first comparison may have met the peer's
+    /// damage. The next one skips the leaves that other replicas have refilled since.
+    pub(super) fn hasten_refill(&mut self, awaited: &[VnodeIndex], placement: Placement, now: Now) {
+        let mut distrust = awaited.iter().filter_map(|vnode| self.shard.recovery.distrust(*vnode));
+        // Two replicas that both announce would otherwise start each other's comparisons without a pause.
+        let announces = self.shard.anti_entropy.removal.as_ref().is_some_and(|it| !it.is_agreed);
+        if !announces && distrust.any(|it| it.concerns(placement)) {
+            self.shard.anti_entropy.run(Wanted::default(), now.instant);
+        }
     }
 
     /// Whether all other replicas of a virtual node are up, and have been compared with this one since this time. Only

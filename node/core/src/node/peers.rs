@@ -333,6 +333,9 @@ impl NodeCore {
     ) {
         let head = *message.head();
         self.adopt_peer_time(head.time, now);
+        if let ExchangeRequest::Roots(roots) = &message {
+            self.hasten_refill(&roots.giving_up, head.placement, now);
+        }
         let mut turn = turn!(self, now, effects);
         let kind = message.kind();
         let distrust = |vnode| self.shard.recovery.distrust(vnode);
@@ -342,8 +345,15 @@ impl NodeCore {
         });
         let is_hint = matches!(message, ExchangeRequest::HandOver(_));
         let exceeds_share = message.exceeds_share(&turn, &mut self.shard.pacing);
+        let gives_up_first = match (&message, &mut self.shard.anti_entropy.removal) {
+            (ExchangeRequest::Roots(roots), Some(own)) => {
+                own.on_announced(from, &roots.giving_up, &turn)
+            }
+            _ => false,
+        };
         let refusal = match turn.cluster.record() {
             _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
+            _ if gives_up_first => Refusal::Recovering,
             _ if turn.is_storage_full() || turn.outbox.is_disk_hanging() => Refusal::Overloaded,
             _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
             _ if turn.cluster.is_relabelling && !is_hint => Refusal::WrongConfiguration,

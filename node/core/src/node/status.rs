@@ -97,6 +97,7 @@ impl NodeCore {
         };
         problems.extend(self.observer.notices.space_problem.clone());
         problems.extend(self.shard.scrub.read_problem(&figures.read_errors, now.instant));
+        problems.extend(self.observer.notices.lost_stand_ins.clone());
         problems.extend(self.reload_problem());
         problems.extend(self.shared_id_problems());
         problems.extend(self.cluster.continuity.twins.iter().map(Twin::to_string));

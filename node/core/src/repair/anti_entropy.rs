@@ -36,6 +36,7 @@ mod exchange;
 mod job;
 mod pending_request;
 mod rate_limit;
+mod removal;
 mod schedule;
 pub(crate) mod serve;
 pub(crate) mod transfer;
@@ -51,6 +52,7 @@ use self::exchange::{Exchange, Requester};
 use self::job::Failure;
 pub(super) use self::pending_request::large_row_ms;
 pub(crate) use self::rate_limit::TokenBucket;
+pub(crate) use self::removal::Removal;
 pub(crate) use self::schedule::Wanted;
 use crate::config::CoreConfig;
 use crate::coordinator::operation::Routing;
@@ -133,6 +135,8 @@ pub(crate) struct AntiEntropy {
     compared: BTreeMap<(VnodeIndex, Placement, NodeId), HybridTime>,
     /// Whether this node refills lost data. Then it compares itself with other datacenters as often as with its own.
     is_refilling: bool,
+    /// The damaged blocks that this replica wants to give up.
+    pub(crate) removal: Option<Removal>,
 }
 
 /// A peer, and the exchange with it.
@@ -186,6 +190,7 @@ impl AntiEntropy {
             merged: Vec::new(),
             compared: BTreeMap::new(),
             is_refilling: false,
+            removal: None,
         }
     }
 
@@ -381,7 +386,7 @@ impl AntiEntropy {
         call: impl FnOnce(&mut Exchange, &mut ExchangeContext<'_>, &mut Turn<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let work = if self.is_refilling { Work::Refill } else { Work::AntiEntropy };
-        let Self { peers, requests, last_request, bucket, merged, .. } = self;
+        let Self { peers, requests, last_request, bucket, merged, removal, .. } = self;
         let Some(peer) = peers.get_mut(&id) else { return Ok(()) };
         let now = turn.instant();
         let is_busy = peer.busy_until > now || pacing.foreground.is_busy(now);
@@ -392,6 +397,7 @@ impl AntiEntropy {
             bucket,
             pacing,
             merged,
+            removal: removal.as_ref(),
             is_busy,
             work,
         };
@@ -471,6 +477,7 @@ struct ExchangeContext<'a> {
     bucket: &'a mut TokenBucket,
     pacing: &'a mut Pacing,
     merged: &'a mut Vec<Merged>,
+    removal: Option<&'a Removal>,
     /// Whether clients are active at this node or at the peer.
     is_busy: bool,
     work: Work,

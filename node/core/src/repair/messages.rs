@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, Placement, VnodeIndex};
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::messages::parts::{Refusal, WireSet};
 
@@ -30,7 +31,7 @@ pub struct RepairHead {
 }
 
 /// Asks a replica to compare the roots of digest trees with its own, for virtual nodes that both replicas hold.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CompareRoots {
     /// Common fields.
     pub head: RepairHead,
@@ -40,8 +41,31 @@ pub struct CompareRoots {
     pub roots: Vec<(HybridTime, u64)>,
     /// With a layout: these virtual nodes, with their configuration numbers. Then `first` has no meaning, and roots
     /// differ if the answering replica has another configuration number.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub vnodes: Vec<(VnodeIndex, ConfigurationNumber)>,
+    /// Those of these virtual nodes in which the sender wants to give up damaged blocks after the comparison. Since protocol 8.
+    #[serde(default)]
+    pub giving_up: Vec<VnodeIndex>,
+}
+
+/// Older nodes refuse further fields. Fields are known by their position, so only empty lists at the end can be left out.
+impl Serialize for CompareRoots {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let gives_up = !self.giving_up.is_empty();
+        let has_vnodes = gives_up || !self.vnodes.is_empty();
+        let count = 3 + usize::from(has_vnodes) + usize::from(gives_up);
+        let mut fields = serializer.serialize_struct("CompareRoots", count)?;
+        fields.serialize_field("head", &self.head)?;
+        fields.serialize_field("first", &self.first)?;
+        fields.serialize_field("roots", &self.roots)?;
+        if has_vnodes {
+            fields.serialize_field("vnodes", &self.vnodes)?;
+        }
+        if gives_up {
+            fields.serialize_field("giving_up", &self.giving_up)?;
+        }
+        fields.end()
+    }
 }
 
 /// The answer to [`CompareRoots`].

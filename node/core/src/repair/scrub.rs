@@ -64,6 +64,8 @@ const REPEATS_MAX: u32 = 60;
 const READ_ERROR_MS: u64 = 3_000;
 /// Pause before hidden keys are looked for again in the next range of leaves, in milliseconds.
 const RECOUNT_MS: u64 = 2_000;
+/// How long recounts wait for the driver to give up the damaged blocks that it knows.
+const REMOVAL_WAIT_MS: u64 = 180_000;
 /// Minimum length of this pause, as a multiple of the time that the last recount took. A recount keeps the store from writing, and in
 /// a small store it may try thousands of leaves that one damaged block covers.
 const RECOUNT_PAUSE_FACTOR: u64 = 9;
@@ -99,7 +101,8 @@ impl ScrubState {
 #[derive(Default)]
 pub(crate) struct FileState {
     pub(crate) is_verifying: bool,
-    pub(crate) has_damage: bool,
+    /// Since when damaged files wait for their repair.
+    pub(crate) damaged_since: Option<Instant>,
 }
 
 /// How far an ordered pass is.
@@ -208,7 +211,7 @@ impl Scrub {
     }
 
     fn damaged_places(&self) -> usize {
-        self.hidden.len().max(self.files.has_damage.into())
+        self.hidden.len().max(self.files.damaged_since.is_some().into())
     }
 
     /// The damage that is not repaired yet, as texts for `quoit status`.
@@ -386,6 +389,12 @@ impl Scrub {
     }
 
     fn ask_for_recount(&mut self, leaves: Span<usize>, turn: &mut Turn<'_>) {
+        // Another replica may be giving up a block of the same virtual node first. After a recount, its refill would compare these
+        // leaves, meet the hidden keys, and never end.
+        let waited_ms = self.files.damaged_since.map(|since| turn.instant().ms_since(since));
+        if waited_ms.is_some_and(|ms| ms < REMOVAL_WAIT_MS) {
+            return;
+        }
         self.recounting.push_back(turn.instant());
         turn.outbox
             .ask_storage_for_core(CoreTask::Recount, StorageRequest::RecountLeaves { leaves });

@@ -388,7 +388,11 @@ fn exchanges_without_configuration_numbers_are_encoded_as_in_peer_protocol_5() {
     let number = ConfigurationNumber(7);
     let roots = |configuration, vnodes| {
         let head = head(configuration);
-        frame_of(&CompareRoots { head, first: 0, roots: Vec::new(), vnodes }.into()).body
+        frame_of(
+            &CompareRoots { head, first: 0, roots: Vec::new(), vnodes, giving_up: Vec::new() }
+                .into(),
+        )
+        .body
     };
     assert_eq!(&roots(None, Vec::new())[..], b"\x93\x94\x01\x03\x05\x09\x00\x90");
     assert_eq!(

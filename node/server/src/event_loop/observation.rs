@@ -13,11 +13,6 @@ use crate::metrics::{ShardLoad, StoragePart};
 use crate::shards::Ending;
 use crate::transport::TransportStats;
 
-/// Number of different delays with which members give damaged blocks up.
-const REMOVAL_TURNS: usize = 12;
-/// The step between these delays: time for a comparison, and for the distrust that follows.
-const REMOVAL_TURN_SECONDS: usize = 4;
-
 /// The figures of one shard, or of the whole node.
 #[derive(Debug, Clone)]
 pub(crate) struct Observation {
@@ -78,15 +73,15 @@ impl EventLoop {
 
     /// Connects the repair of the files with the core.
     fn follow_repair(&mut self, now: Now) {
-        // A backup or an ordered scrub finds the damage of all members at once. If two replicas gave up blocks of one virtual node
-        // in the same moment, each would rely on the other for its refill.
-        let rank = self.known_members().iter().filter(|member| member.id < self.node).count();
-        let delay = rank % REMOVAL_TURNS * REMOVAL_TURN_SECONDS;
-        self.storage.decide_removal(delay, |lost| self.core.may_give_up(lost, now));
+        let has_sloppy =
+            self.core.record().is_some_and(|it| it.tables.iter().any(|table| table.options.sloppy));
+        self.storage.findings().set_has_sloppy_table(has_sloppy);
+        self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
         // In the order in which damage passes these stages, so that it is in one of them.
         let is_verifying = self.storage.freezer().tables().has_doubts();
         let findings = self.storage.findings();
-        self.core.set_file_state(is_verifying, findings.has_damage());
+        self.core.set_file_state(is_verifying, findings.has_damage(), now);
+        self.core.set_lost_stand_ins(findings.lost_stand_ins());
         self.core.rebuild_keys(findings.take_keys(), now);
         if findings.needs_restart() {
             self.directories.ask_for_restart();

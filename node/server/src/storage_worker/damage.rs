@@ -1,11 +1,15 @@
 //! The repair of damaged files, between the compactions of one thread. All reports end here, whoever has met the damage.
 
+use std::fs::File;
+use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quoit_storage::engine::EngineError;
-use quoit_storage::layout::StoredKey;
+use quoit_storage::layout::{StoredKey, all_stand_ins_prefix};
 use quoit_storage::store::is_held_by_others;
 use quoit_storage_files::tables::Excision;
 
@@ -22,6 +26,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const KEYS_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of keys that the core is told at a time.
 const KEYS_MAX: usize = 65_536;
+/// How long damage may stop the compactions before it is removed without the core's agreement. Writers may wait for compactions.
+const BLOCKED_MAX: Duration = Duration::from_secs(15);
+/// An empty file beside the list of the table files. It keeps the report of lost stand-ins until an operator deletes it.
+const LOST_STAND_INS_FILE: &str = "lost-sloppy-writes";
 
 /// What the event loop learns of the repair, without a wait for the disk.
 #[derive(Default)]
@@ -29,6 +37,9 @@ pub(crate) struct Findings {
     keys: Mutex<Vec<StoredKey>>,
     has_damage: AtomicBool,
     needs_restart: AtomicBool,
+    has_sloppy_table: AtomicBool,
+    /// The path of [`LOST_STAND_INS_FILE`], if the file exists.
+    lost_stand_ins: Mutex<Option<PathBuf>>,
 }
 
 /// The state of the repair of one store.
@@ -42,6 +53,8 @@ pub(super) struct DamageRepair {
     search_pause: Duration,
     retry_at: Instant,
     keys_at: Instant,
+    /// When damage first stopped a compaction, since the last repair.
+    blocked_since: Option<Instant>,
 }
 
 /// Why damage was not repaired. Try again later.
@@ -64,6 +77,21 @@ impl Findings {
         self.has_damage.load(Ordering::Acquire)
     }
 
+    /// Sets whether the store may keep writes for other nodes.
+    pub(crate) fn set_has_sloppy_table(&self, has_any: bool) {
+        self.has_sloppy_table.store(has_any, Ordering::Release);
+    }
+
+    /// The report of lost writes that were kept for other nodes, as text for operators.
+    pub(crate) fn lost_stand_ins(&self) -> Option<String> {
+        let file = self.lost_stand_ins.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(format!(
+            "damage may have destroyed writes to sloppy tables that this node kept for other nodes: a write that no other \
+             node has is lost, and later backups lack it too; delete {} to end this report",
+            file.as_ref()?.display()
+        ))
+    }
+
     /// Whether data for other nodes was cut out. Only a start counts the rest, and restores its hints.
     pub(crate) fn needs_restart(&self) -> bool {
         self.needs_restart.load(Ordering::Acquire)
@@ -82,14 +110,21 @@ impl DamageRepair {
             search_pause,
             retry_at: now,
             keys_at: now,
+            blocked_since: None,
         }
     }
 
-    /// Removes the damage that has stopped a compaction, and returns whether it has. Writers wait, so the core is not asked.
-    pub(super) fn unblock_compactions(&self) -> bool {
+    /// Removes the damage that has stopped the compactions for too long, and returns whether it has. The core is not asked.
+    pub(super) fn unblock_compactions(&mut self) -> bool {
+        // The compaction has reported its files, so the usual repair is under way. Only that one waits for the other replicas.
+        if self.blocked_since.get_or_insert_with(Instant::now).elapsed() < BLOCKED_MAX {
+            return false;
+        }
         let prepared = self.freezer.tables().prepare_excision().map_err(RepairError::from);
         let removed = prepared.and_then(|it| it.map(|it| self.cut_out(it)).transpose());
-        matches!(removed.inspect_err(warn), Ok(Some(())))
+        let is_removed = matches!(removed.inspect_err(warn), Ok(Some(())));
+        self.blocked_since.take_if(|_| is_removed);
+        is_removed
     }
 
     /// Takes the steps that are due. Each reads a few files at most.
@@ -137,6 +172,7 @@ impl DamageRepair {
         // If the damage has changed since the search, the next round asks the core again.
         if let Some(excision) = tables.prepare_repair()?.filter(|it| it.lost() == lost) {
             self.cut_out(excision)?;
+            self.blocked_since = None;
             // The search that shows the remaining reports to be outdated.
             (self.search_at, self.search_pause) = (Instant::now(), SEARCH_PAUSE.0);
         }
@@ -155,6 +191,9 @@ impl DamageRepair {
         if has_inspected || self.keys_at <= Instant::now() {
             let keys = tables.keys_to_rebuild(KEYS_MAX);
             *self.findings.keys.lock().unwrap_or_else(PoisonError::into_inner) = keys;
+            let file =
+                Some(tables.hold().directory.join(LOST_STAND_INS_FILE)).filter(|it| it.exists());
+            *self.findings.lost_stand_ins.lock().unwrap_or_else(PoisonError::into_inner) = file;
             self.keys_at = Instant::now() + KEYS_INTERVAL;
         }
         if !knows_damage && !has_inspected {
@@ -172,6 +211,14 @@ impl DamageRepair {
                 "repaired damaged table files; no data was lost"
             );
             return Ok(());
+        }
+        if self.findings.has_sloppy_table.load(Ordering::Acquire)
+            && lost.iter().any(may_have_stand_ins)
+        {
+            let directory = self.freezer.tables().hold().directory;
+            File::create(directory.join(LOST_STAND_INS_FILE))
+                .and_then(|_| File::open(&directory)?.sync_all())
+                .map_err(|error| EngineError::Io(error.to_string()))?;
         }
         self.freezer
             .remove_ranges(&lost, || excision.commit().map_err(|error| error.to_string()))?;
@@ -192,6 +239,11 @@ impl DamageRepair {
     }
 }
 
+fn may_have_stand_ins(keys: &Range<Bytes>) -> bool {
+    let prefix = all_stand_ins_prefix();
+    keys.contains(&prefix) || keys.start.starts_with(&prefix)
+}
+
 fn warn(error: &RepairError) {
     tracing::warn!(
         target: log_target::STORAGE_WORKER_MAINTENANCE,
@@ -204,7 +256,9 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, ShardCount, TableId, Token};
+    use quoit_ring::{
+        ConflictPolicy, HybridTime, NodeId, Placement, ShardCount, ShardId, TableId, Token,
+    };
     use quoit_storage::store::{self, Change, Durability, FallbackWrite, Mutation, StoreOptions};
     use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
     use quoit_storage_files::disk::FileDisk;
@@ -212,7 +266,9 @@ mod tests {
 
     use super::*;
     use crate::clock::Clock;
+    use crate::directories::{Directories, Directory};
     use crate::metrics::Metrics;
+    use crate::snapshots::SnapshotService;
     use crate::storage_worker::{Parts, StorageWorker};
 
     /// Starts the threads of a store that keeps one write for another node.
@@ -251,24 +307,63 @@ mod tests {
         StorageWorker::start(parts).unwrap().0
     }
 
-    #[test]
-    fn a_file_that_an_upload_reports_is_repaired_and_lost_hints_start_the_node_again() {
-        let directory = tempfile::tempdir().unwrap();
-        let worker = start_fallback(directory.path());
+    /// Damages the only table file, has `report` called with its path and its checksum, and waits for the repair.
+    fn lose_stand_in(worker: &StorageWorker, report: impl FnOnce(&Path, u128)) {
         let held = worker.freezer.freeze().unwrap().tables;
         let file = &held.tables[0];
         let path = held.directory.join(&file.name);
         let mut bytes = fs::read(&path).unwrap();
         bytes[50] ^= 1;
-        fs::write(path, bytes).unwrap();
-        worker.freezer.tables().doubt_files(|it| it == file.checksum);
+        fs::write(&path, bytes).unwrap();
+        report(&path, file.checksum);
+        wait_until("the block is given up", || {
+            worker.decide_removal(|_| true);
+            worker.findings().needs_restart()
+        });
+        assert!(!worker.freezer.tables().hold().tables.contains(file));
+    }
+
+    fn wait_until(what: &str, is_done: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !worker.findings().needs_restart() {
-            assert!(Instant::now() < deadline, "the block stays");
-            worker.decide_removal(0, |_| true);
+        while !is_done() {
+            assert!(Instant::now() < deadline, "waited in vain until {what}");
             std::thread::yield_now();
         }
-        assert!(!worker.freezer.tables().hold().tables.contains(file));
+    }
+
+    #[test]
+    fn a_file_that_an_upload_reports_is_repaired_and_lost_stand_ins_are_reported_after_the_restart()
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let worker = start_fallback(directory.path());
+        worker.findings().set_has_sloppy_table(true);
+        lose_stand_in(&worker, |_, sum| worker.freezer.tables().doubt_files(|it| it == sum));
+        worker.stop();
+        let worker = start_fallback(directory.path());
+        wait_until("the loss is reported", || worker.findings().lost_stand_ins().is_some());
+        worker.stop();
+    }
+
+    #[test]
+    fn a_file_that_a_move_between_disks_cannot_read_is_repaired() {
+        let directory = tempfile::tempdir().unwrap();
+        let worker = start_fallback(directory.path());
+        let top = Directory::new(directory.path().to_owned(), vec![ShardId::WHOLE], None);
+        let snapshots = SnapshotService::new(
+            &directory.path().join("snapshots"),
+            NodeId(1),
+            Durability::Group,
+            (
+                vec![worker.freezer()],
+                Arc::new(Directories::new(NodeId(1), vec![top], |_| String::new())),
+            ),
+            Clock::new(0),
+            tokio::sync::mpsc::unbounded_channel().0,
+        );
+        lose_stand_in(&worker, |path, _| snapshots.report_unreadable(path));
+        let note = directory.path().join("tables").join(LOST_STAND_INS_FILE);
+        assert!(!note.exists(), "no table is sloppy");
+        drop(snapshots);
         worker.stop();
     }
 }

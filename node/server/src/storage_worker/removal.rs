@@ -14,8 +14,6 @@ pub(super) struct Removal(Mutex<State>);
 struct State {
     wanted: Vec<Range<Bytes>>,
     is_agreed: bool,
-    /// Number of calls of [`Removal::decide`] for these ranges.
-    waited: usize,
 }
 
 impl Removal {
@@ -23,7 +21,7 @@ impl Removal {
     pub(super) fn is_agreed(&self, lost: &[Range<Bytes>]) -> bool {
         let mut state = self.state();
         if state.wanted != lost {
-            *state = State { wanted: lost.to_vec(), ..State::default() };
+            *state = State { wanted: lost.to_vec(), is_agreed: false };
         }
         state.is_agreed
     }
@@ -36,12 +34,11 @@ impl Removal {
         }
     }
 
-    /// Asks `may_give_up` about the ranges that wait for an answer, if there are any. The first `delay` calls for these ranges ask nothing.
-    pub(super) fn decide(&self, delay: usize, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
+    /// Asks `may_give_up` about the ranges that wait for an answer. Passes no ranges if nothing is to be given up.
+    pub(super) fn decide(&self, may_give_up: impl FnOnce(&[Range<Bytes>]) -> bool) {
         let mut state = self.state();
-        if !state.wanted.is_empty() && !state.is_agreed {
-            state.waited += 1;
-            state.is_agreed = state.waited > delay && may_give_up(&state.wanted);
+        if !state.is_agreed {
+            state.is_agreed = may_give_up(&state.wanted);
         }
     }
 
@@ -58,17 +55,21 @@ mod tests {
     fn the_core_agrees_to_the_same_ranges_only() {
         let range = |start: &'static str| Bytes::from_static(start.as_bytes())..Bytes::new();
         let removal = Removal::default();
-        removal.decide(0, |_| panic!("nothing is asked"));
         assert!(!removal.is_agreed(&[range("a")]));
-        removal.decide(1, |_| panic!("other members go first"));
-        removal.decide(0, |lost| lost.is_empty());
+        removal.decide(|lost| lost.is_empty());
         assert!(!removal.is_agreed(&[range("a")]));
-        removal.decide(0, |lost| *lost == [range("a")]);
+        removal.decide(|lost| *lost == [range("a")]);
         assert!(removal.is_agreed(&[range("a")]));
-        removal.decide(0, |_| panic!("it is answered"));
+        removal.decide(|_| panic!("it is answered"));
         assert!(!removal.is_agreed(&[range("a"), range("b")]));
-        removal.decide(0, |_| true);
+        removal.decide(|_| true);
         removal.withdraw();
+        let mut is_told = false;
+        removal.decide(|lost| {
+            is_told = lost.is_empty();
+            true
+        });
+        assert!(is_told, "the core learns of the withdrawal");
         assert!(!removal.is_agreed(&[range("a"), range("b")]));
     }
 }

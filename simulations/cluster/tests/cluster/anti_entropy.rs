@@ -258,7 +258,13 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     let foreign = record.vnodes.all().find(|vnode| !is_shared(vnode)).expect("some");
     let (from, to) = vnode_range(record.vnodes, shared);
     let floor = HybridTime::ZERO;
-    let roots = |first, roots| CompareRoots { head, first, roots, vnodes: Vec::new() };
+    let roots = |first, roots| CompareRoots {
+        head,
+        first,
+        roots,
+        vnodes: Vec::new(),
+        giving_up: Vec::new(),
+    };
     let nodes = |vnode, depth, nodes| CompareNodes { head, vnode, floor, depth, nodes };
     let items = Vec::new();
     let reconcile = Reconcile { head, vnode: shared, floor, from, to, items, bytes_max: 1_000 };

@@ -240,3 +240,36 @@ fn a_damaged_block_is_given_up_only_while_the_other_replicas_can_replace_it() {
         world.end();
     }
 }
+
+/// Each would wait for the other to refill it, until an operator accepts a loss.
+#[test]
+fn replicas_never_give_up_blocks_of_one_virtual_node_together() {
+    // The pause between the questions of two nodes, and the time that a node takes to cut its block out.
+    for (apart_ms, cutting_s) in [(0, 0), (300, 0), (0, 12)] {
+        let (mut world, table) = World::with_table(11, 3, options(ConflictPolicy::Latest));
+        world.put(node(1), table, put("k", "v")).expect("all are up");
+        let mut waiting = world.ids();
+        let mut cutting = None;
+        for second in 0..150 {
+            for id in waiting.clone() {
+                if world.may_give_up(id, table, "k") {
+                    assert_eq!(cutting.replace((id, second + cutting_s)), None, "{id} agrees too");
+                    assert!(world.ids().into_iter().all(|it| world.distrusted(it) == 0));
+                    waiting.retain(|it| *it != id);
+                }
+                world.run_ms(apart_ms);
+            }
+            if let Some((id, _)) = cutting.take_if(|(_, at)| *at == second) {
+                world.give_up(id, table, "k");
+            }
+            world.run_ms(1_000 - 3 * apart_ms);
+            if waiting.is_empty() && cutting.is_none() {
+                break;
+            }
+        }
+        assert_eq!(waiting, [], "each replica gets its turn");
+        world.run_ms(3_000);
+        let request = world.send_get(node(1), table, "k", Level::All);
+        assert_eq!(values(&world.got(request).expect("all are refilled")), ["v"]);
+    }
+}

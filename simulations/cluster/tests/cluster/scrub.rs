@@ -168,3 +168,21 @@ fn the_refill_of_a_block_waits_for_no_regular_exchange() {
     assert_eq!(world.distrusted(node(3)), 0);
     assert!(is_whole(&mut world, table, &["a"]));
 }
+
+#[test]
+fn a_block_that_waits_for_its_removal_does_not_stop_the_refill_of_another_replica() {
+    let (mut world, table, keys) = world(1, ConflictPolicy::Latest);
+    world.damage(node(3), table, keys[1]);
+    let now = world.machine(node(3)).now(world.time_us());
+    world.core_mut(node(3)).set_file_state(false, true, now);
+    world.give_up(node(2), table, keys[1]);
+    // The scrub of node 3 meets the damage before node 2 can compare.
+    world.cut(node(2), node(3));
+    world.run_ms(15_000);
+    world.recover_all();
+    world.run_ms(20_000);
+    assert_eq!(world.distrusted(node(2)), 0);
+    // The driver has not removed the block in time, so the scrub brings the key back.
+    world.run_ms(150_000);
+    expect_whole(&mut world, table, &keys);
+}

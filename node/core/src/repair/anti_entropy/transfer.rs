@@ -358,6 +358,7 @@ impl Transfers {
             first: 0,
             roots: roots.iter().map(|root| (root.floor, root.hash)).collect(),
             vnodes: vec![(id.vnode, transfer.configuration)],
+            giving_up: Vec::new(),
         };
         self.send_at(id, message.into(), turn.instant(), turn, pacing);
     }

@@ -9,6 +9,7 @@ use super::{Exchange, Requester};
 use crate::event::StorageRequest;
 use crate::messages::peer::{CompareRoots, DifferingRoots};
 use crate::repair::anti_entropy::job::{Failure, JobResult};
+use crate::repair::anti_entropy::removal::ANNOUNCED_SINCE;
 use crate::repair::anti_entropy::{ExchangeContext, ROOTS_MAX, Wanted, shared_vnodes};
 use crate::turn::Turn;
 
@@ -89,11 +90,16 @@ impl Exchange {
         // Empty without a layout.
         let numbers = self.configurations.iter().skip(first).copied();
         let numbered = self.shared[first..first + count].iter().copied().zip(numbers);
+        let removal =
+            context.removal.filter(|_| turn.cluster.liveness.speaks(self.peer, ANNOUNCED_SINCE));
+        let giving_up =
+            removal.map(|it| it.announced(&self.shared[first..first + count], self.since));
         let message = CompareRoots {
             head: self.head(Requester::Roots, turn),
             first: u32::try_from(first).unwrap_or(u32::MAX),
             roots: roots.into_iter().map(root).collect(),
             vnodes: numbered.collect(),
+            giving_up: giving_up.unwrap_or_default(),
         };
         self.ask_peer(Requester::Roots, message.into(), context, turn);
     }

@@ -220,6 +220,7 @@ mod tests {
                     first: 0,
                     roots: vec![(HybridTime::ZERO, 7)],
                     vnodes: vec![(VNODE, ConfigurationNumber(5))],
+                    giving_up: Vec::new(),
                 };
                 [ExchangeRequest::Roots(roots), nodes(5, VNODE)].map(|request| {
                     request.admit(record, (OWN, ShardId::WHOLE), NodeId(2), |_| None).is_ok()
@@ -236,7 +237,8 @@ mod tests {
         let record = record(true);
         let admit = |vnodes: Vec<(VnodeIndex, ConfigurationNumber)>, roots: Vec<u64>| {
             let roots = roots.into_iter().map(|hash| (HybridTime::ZERO, hash)).collect();
-            let message = CompareRoots { head: head(5), first: 0, roots, vnodes };
+            let message =
+                CompareRoots { head: head(5), first: 0, roots, vnodes, giving_up: Vec::new() };
             ExchangeRequest::Roots(message).admit(&record, (OWN, ShardId::WHOLE), LEARNER, |_| None)
         };
         for (number, expected) in [(5, 7), (4, !7), (6, !7)] {
