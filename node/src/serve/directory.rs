@@ -154,7 +154,9 @@ mod tests {
             as_user.join().expect("it does not panic")
         });
         // A container may have no other user.
-        let Some(checked) = checked else { return };
+        let Some(checked) = checked else {
+            return quoit_sandbox::not_tested("the rights of files", "a user other than root");
+        };
         let text = checked.expect_err("it is refused").to_string();
         assert!(text.contains("vote.a belongs to user") && text.contains("chown"), "{text}");
     }

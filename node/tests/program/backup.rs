@@ -9,20 +9,17 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quoit_client::{ClientBuilder, Context, Key, blocking};
+use futures_util::{StreamExt, stream};
+use quoit_client::{Context, Key, blocking};
+use quoit_sandbox::{Up, describe, until};
 
-use crate::cluster::{Up, describe, signal};
-use crate::ports::free_base_port;
+use crate::shards::Stopper;
+use crate::{PROGRAM, cluster};
 
 const KEYS: u64 = 300;
 
 /// Values and their times of expiry, in milliseconds since 1970, by partition key and sort key.
 type Held = BTreeMap<(Vec<u8>, Vec<u8>), Vec<(Vec<u8>, Option<u64>)>>;
-
-pub(super) fn client(up: &Up) -> blocking::Client {
-    let builder = ClientBuilder::from_directory(up.client()).expect("its directory");
-    blocking::connect(builder).expect("the cluster is up")
-}
 
 /// All values in a table, sorted, by key.
 pub(super) fn held(client: &blocking::Client, table: &str) -> Held {
@@ -49,10 +46,11 @@ pub(super) fn fill(up: &Up, client: &blocking::Client) {
     let (names, carts) =
         (client.table("names").expect("made"), client.table("carts").expect("made"));
     let none = Context::none();
-    for number in 0..KEYS {
+    let put = async |number| {
         let key = Key { partition: format!("key {number}").into(), sort: "s".into() };
-        names.put(&key, format!("value {number}"), &none).expect("written");
-    }
+        names.inner().put(&key, format!("value {number}"), &none).await.expect("written");
+    };
+    client.wait(stream::iter(0..KEYS).for_each_concurrent(32, put));
     names.put("long", vec![7; 200_000], &none).expect("written");
     names.put("deleted before", "x", &none).expect("written");
     names.delete("deleted before", &none).expect("deleted");
@@ -90,7 +88,7 @@ pub(super) fn carry(up: &Up, name: &str, to: &Path) -> Vec<String> {
     folders.collect()
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+pub(super) fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
     for entry in fs::read_dir(from).expect("there").map(|entry| entry.expect("there")) {
         let target = to.join(entry.file_name());
@@ -118,22 +116,20 @@ fn count_up(client: &blocking::Client, stop: &AtomicBool, acknowledged: &AtomicU
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
-    let client = client(&up);
+    let up = cluster().start();
+    let client = up.client();
     fill(&up, &client);
     up.fails(&["snapshot", "create", "no/name"], 2, "a snapshot's name is 1 to 64");
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicU64::new(0));
     let before = std::thread::scope(|scope| {
+        let _stopper = Stopper(&stop);
         scope.spawn(|| count_up(&client, &stop, &acknowledged));
-        while acknowledged.load(Ordering::Relaxed) < 20 {
-            std::thread::yield_now();
-        }
+        until("writes are acknowledged", || acknowledged.load(Ordering::Relaxed) >= 20);
         let before = acknowledged.load(Ordering::Relaxed);
         let made = up.run(&["snapshot", "create", "nightly"]);
         assert!(made.starts_with("snapshot nightly made on n1, n2 and n3: "), "{made}");
-        stop.store(true, Ordering::Relaxed);
         before
     });
     let after = acknowledged.load(Ordering::Relaxed);
@@ -143,7 +139,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
         2,
         "n1, n2 and n3 have a snapshot nightly already",
     );
-    let folders = carry(&up, "nightly", &scratch.path().join("backup"));
+    let folders = carry(&up, "nightly", &up.path("backup"));
 
     // Restore into the same cluster: old values return, and newer keys stay.
     change_all(&client);
@@ -193,9 +189,9 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     up.fails(&["restore", &format!("{}/tables", folders[0])], 2, "is no snapshot's folder");
 
     // Restore into another, smaller cluster.
-    let smaller = Up::start_sized(&scratch.path().join("smaller"), free_base_port(), 2, &[]);
+    let smaller = cluster().nodes(2).start();
     smaller.run(&args(&["restore"], &others));
-    let elsewhere = self::client(&smaller);
+    let elsewhere = smaller.client();
     let mut restored = held(&elsewhere, "names");
     restored.remove(&counter);
     assert!(restored == names, "the keys are as they were, elsewhere");
@@ -203,9 +199,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     smaller.stop();
 
     // With a dead node, the other nodes make their parts of the snapshot, and the exit code reports the missing part.
-    let (id, process) = up.nodes[2].clone();
-    signal("-KILL", process);
-    up.wait_for(&format!("{id} died"));
+    up.kill("n3");
     up.fails(
         &["snapshot", "create", "partly"],
         3,
@@ -219,22 +213,21 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
 
 #[test]
 fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_clocks() {
-    let scratch = tempfile::tempdir().expect("a directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     let tables = ["latest", "siblings", "register"];
     for table in tables {
         up.run(&["tables", "create", table, "--policy", table]);
         up.run(&["put", table, "kept", "v"]);
     }
     up.run(&["snapshot", "create", "s"]);
-    let folders = carry(&up, "s", &scratch.path().join("backup"));
+    let folders = carry(&up, "s", &up.path("backup"));
     // Nodes adopt the time at which a change has begun.
     let since_1970 = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now_ms =
         u64::try_from(since_1970.expect("the clock is right").as_millis()).expect("a time");
     let ahead = quoit_ring::HybridTime::at(quoit_ring::WallTime(now_ms + 120_000));
     up.run(&["add", "register", "counter", "--repeats", &format!("{:032x}{:016x}", 1, ahead.0)]);
-    let client = client(&up);
+    let client = up.client();
     let counter = client.table("register").expect("made").get("counter").expect("read");
     assert!(counter.siblings[0].written > ahead);
     for table in tables {
@@ -251,10 +244,9 @@ fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_cl
 
 #[test]
 fn a_restore_finds_the_folders_of_one_snapshot_and_refuses_those_of_two() {
-    let scratch = tempfile::tempdir().expect("a directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "locks", "--policy", "register"]);
-    let backup = scratch.path().join("backup");
+    let backup = up.path("backup");
     let [monday, tuesday] = ["monday", "tuesday"].map(|day| {
         up.run(&["add", "locks", "token"]);
         up.run(&["snapshot", "create", "nightly"]);
@@ -273,9 +265,9 @@ fn a_restore_finds_the_folders_of_one_snapshot_and_refuses_those_of_two() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn the_plan_and_the_list_name_a_snapshot_whose_parts_leave() {
-    let scratch = tempfile::tempdir().expect("a directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 4, &[]);
+    let up = cluster().nodes(4).start();
     up.run(&["snapshot", "create", "monday"]);
     assert!(!up.run(&["snapshot", "list"]).contains("incomplete"));
     up.run(&["leave", "n4"]);

@@ -1,14 +1,13 @@
 //! Backups in a bucket as an operator makes them: wrong settings, a schedule, damage, and a restore after all nodes are gone.
 
-mod server;
-
 use std::fs;
 use std::path::Path;
 
-use crate::backup::{client, fill, held};
-use crate::cluster::{Up, describe};
-use crate::ports::free_base_port;
-use server::{ACCESS_KEY, Server};
+use quoit_sandbox::s3::{ACCESS_KEY, Server};
+use quoit_sandbox::{Launcher, Up, describe};
+
+use crate::backup::{fill, held};
+use crate::cluster;
 
 const URL: &str = "s3://bucket/quoit";
 const SECRET: &str = "the/secret+of+the+bucket";
@@ -19,13 +18,13 @@ const SCHEDULE: [&str; 7] = ["backup", "schedule", "--every", "300 Days", "--kee
 
 #[test]
 fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
-    let (scratch, server) = (tempfile::tempdir().expect("a directory"), Server::start());
-    let file = |name: &str| scratch.path().join(name).to_str().expect("text").to_owned();
+    let launcher = cluster();
+    let server = Server::start();
+    let file = |name: &str| launcher.path(name).to_str().expect("text").to_owned();
     fs::write(file("key"), format!("{KEY}\r\n")).expect("written");
     fs::write(file("other-key"), KEY.replace('0', "1")).expect("written");
-    let base_port = free_base_port();
-    let up = Up::start(&scratch.path().join("cluster"), base_port);
-    let connected = client(&up);
+    let up = launcher.start();
+    let connected = up.client();
     fill(&up, &connected);
     up.run(&["access", "grant", "shop", "--role", "read-only"]);
     up.run(&["tables", "create", "bank", "--policy", "register", "--feed", "on"]);
@@ -33,7 +32,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     connected.transaction().add(&bank, "a", -5).add(&bank, "b", 5).run().expect("it commits");
     let expected = TABLES.map(|table| held(&connected, table));
 
-    schedule(&up, &server, scratch.path());
+    schedule(&up, &server, launcher.scratch());
     let mut shorter = vec!["backup", "schedule", "--every", "300d", "--keep", "3m", "--to", URL];
     up.fails(&shorter, 2, "is shorter than the present 400d");
     assert!(up.run(&["backup"]).contains("kept for 400d"));
@@ -53,15 +52,14 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     up.run(&["backup", "stop"]);
     up.fails(&["backup", "now"], 2, "no backups are scheduled");
     drop((bank, connected));
-    let directory = up.directory.clone();
     up.stop();
-    let logs = texts_below(&directory);
+    let logs = texts_below(&launcher.directory);
     assert!(contains(&logs, "change_backups") && contains(&logs, "part of a backup uploaded"));
     assert!([KEY, SECRET, TOKEN].iter().all(|secret| !contains(&logs, secret)));
-    start_without_credentials(&directory, base_port, &scratch.path().join("credentials"));
-    fs::remove_dir_all(directory).expect("removed");
+    start_without_credentials(&launcher, &launcher.path("credentials"));
+    fs::remove_dir_all(&launcher.directory).expect("removed");
 
-    let new = Up::start_sized(&scratch.path().join("new"), free_base_port(), 1, &[]);
+    let new = cluster().nodes(1).start();
     let (key, other_key, credentials) = (file("key"), file("other-key"), file("credentials"));
     let bucket = [URL, "--endpoint", &server.url, "--credentials-file", &credentials];
     new.fails(&[&["restore"], &bucket[..]].concat(), 2, "name the backup key");
@@ -79,7 +77,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let output = new.command(&restore).output().expect("the program runs");
     let said = describe(&output);
     assert!(output.status.success() && said.contains("the part of n1 is not intact"), "{said}");
-    assert_eq!(TABLES.map(|table| held(&client(&new), table)), expected);
+    assert_eq!(TABLES.map(|table| held(&new.client(), table)), expected);
     assert!(said.contains("bank has a new feed"), "{said}");
     assert!(new.run(&["access", "list"]).contains("shop"));
 
@@ -103,13 +101,12 @@ fn schedule(up: &Up, server: &Server, scratch: &Path) {
     write_credentials("WRONG");
     up.fails(&to(URL), 3, "n1, n2 and n3: there is no backup key");
     let settings = format!(
-        "\n[backup]\nkey_file = \"../../key\"\ncredentials_file = \"../../credentials\"\nendpoint = \"{}\"\n",
+        "key_file = \"../../key\"\ncredentials_file = \"../../credentials\"\nendpoint = \"{}\"\n",
         server.url
     );
     for (id, _) in &up.nodes {
-        let path = up.directory.join(id).join("quoit.toml");
-        fs::write(&path, fs::read_to_string(&path).expect("read") + &settings).expect("written");
-        up.run(&["reload", "--config", path.to_str().expect("text")]);
+        up.configure_node(id, "[backup]", &settings);
+        up.run(&["reload", "--config", up.config(id).to_str().expect("text")]);
     }
     let with_secret = format!("s3://id:{SECRET}@bucket");
     for (url, cause) in [(URL, "refuses the credentials"), (&with_secret, "write only s3://BUCKET")]
@@ -123,11 +120,11 @@ fn schedule(up: &Up, server: &Server, scratch: &Path) {
 }
 
 /// Only `--check` refuses an empty file with credentials.
-fn start_without_credentials(directory: &Path, base_port: u16, credentials: &Path) {
+fn start_without_credentials(launcher: &Launcher, credentials: &Path) {
     let content = fs::read(credentials).expect("read");
     fs::write(credentials, "").expect("written");
-    let up = Up::start(directory, base_port);
-    let config = directory.join("n1").join("quoit.toml");
+    let up = launcher.start();
+    let config = up.config("n1");
     up.fails(&["serve", "--check", "--config", config.to_str().expect("text")], 2, "credentials");
     up.stop();
     fs::write(credentials, content).expect("written");

@@ -1,395 +1,303 @@
-//! Nodes that were killed, wiped, damaged or set back to an old copy get everything that they lack.
+//! Nodes that were killed, wiped, damaged or set back to an old copy get everything that they lack. The victim is always n2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
-use crate::cluster::{LIMIT, Up, describe, serve, serve_with, signal};
-use crate::ports::free_base_port;
+use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
+use quoit_ring::NodeId;
+use quoit_sandbox::{Process, Up, describe, succeeds, until, wanted};
+use quoit_storage::small_file::SmallFile;
+use quoit_storage_files::disk::FileDisk;
+use serde_json::Value;
+
+use crate::backup::copy_folder;
+use crate::cluster;
 
 const UNICODE_DATA: &str = "/usr/share/unicode/UnicodeData.txt";
+/// Number of lines that the quick form of a story imports.
+const SOME_LINES: usize = 1_000;
+const ALL_LINES: usize = usize::MAX;
 
-/// A file of some 34,000 lines to import: Debian's UnicodeData.txt, or a similar file if that is not installed.
-fn unicode_data(directory: &Path) -> PathBuf {
-    if Path::new(UNICODE_DATA).exists() {
-        return UNICODE_DATA.into();
-    }
-    let path = directory.join("UnicodeData.txt");
+/// The first lines of Debian's UnicodeData.txt, which has some 34,000. A similar text if that file is not installed.
+fn unicode_data(lines_max: usize) -> String {
     let line = |code: u32| {
         format!(
             "{code:04X};NAME OF CHARACTER {};Lo;0;L;;;;;N;;;;;\n",
             code.wrapping_mul(2_654_435_761)
         )
     };
-    let text: String = (0..34_000).map(|number| line(number * 5)).collect();
-    fs::write(&path, text).expect("the directory is there");
-    path
+    let text = fs::read_to_string(UNICODE_DATA)
+        .unwrap_or_else(|_| (0..34_000).map(|number| line(number * 5)).collect());
+    text.split_inclusive('\n').take(lines_max).collect()
 }
 
-impl Up {
-    /// Number of keys for which nodes keep hints.
-    fn hints(&self) -> u64 {
-        let nodes = self.nodes_of(&["hints"]);
-        let hints = nodes.iter().flat_map(|node| node["hints"].as_array().expect("a list"));
-        hints.map(|hints| hints["keys"].as_u64().expect("a number")).sum()
-    }
+#[track_caller]
+fn import(up: &Up, text: &str, options: &[&str]) {
+    let file = up.path("UnicodeData.txt");
+    fs::write(&file, text).expect("the directory is there");
+    let import = ["import", "--table", "unicode", "--delimiter", ";", "--key", "1"];
+    succeeds(up.command(&import).args(options).arg(file));
+}
 
-    /// The status of one node.
-    fn status_of(&self, id: &str) -> serde_json::Value {
-        let mut nodes = self.nodes_of(&["status"]).into_iter();
-        nodes.find(|node| node["node"] == id).expect("a member")
-    }
+#[track_caller]
+fn assert_exports(up: &Up, text: &str) {
+    let file = up.path("export.txt");
+    succeeds(up.command(&["export", "--table", "unicode", "--output"]).arg(&file));
+    assert!(fs::read_to_string(&file).expect("written") == text, "the export differs");
+    fs::remove_file(file).expect("written");
+}
 
-    /// Number of exchanges that a node has made since its start.
-    fn exchanges(&self, id: &str) -> u64 {
-        self.status_of(id)["counters"]["exchanges"].as_u64().unwrap_or(0)
-    }
+/// Checks that the victim holds the whole import: kills the other nodes, and reads the table from the victim alone.
+#[track_caller]
+fn assert_is_whole(up: &Up, victim: Process, text: &str) {
+    up.kill("n1");
+    up.kill("n3");
+    assert_exports(up, text);
+    victim.stop();
+}
 
-    /// Checks that the second node, which was started again as `node`, holds the whole import: kills the other
-    /// nodes, and reads the table from this one alone.
-    fn expect_whole(&self, node: Child, scratch: &Path, file: &Path) {
-        self.expect_whole_with(node, &[&self.nodes[0], &self.nodes[2]], scratch, file);
-    }
+/// The victim's part of a command's JSON; null if the victim has none.
+fn of_victim(up: &Up, command: &[&str]) -> Value {
+    up.nodes_of(command).into_iter().find(|node| node["node"] == "n2").unwrap_or_default()
+}
 
-    /// As [`Up::expect_whole`], for a `node` beside which only `others` still run.
-    fn expect_whole_with(
-        &self,
-        mut node: Child,
-        others: &[&(String, u32)],
-        scratch: &Path,
-        file: &Path,
-    ) {
-        for (id, process) in others {
-            signal("-KILL", *process);
-            self.wait_for(&format!("{id} died"));
-        }
-        let export = scratch.join("export.txt");
-        self.run(&["export", "--table", "unicode", "--output", export.to_str().expect("text")]);
-        assert!(
-            fs::read(&export).expect("written") == fs::read(file).expect("there"),
-            "the export differs"
-        );
-        drop(node.stdin.take());
-        assert!(node.wait().expect("it was started here").success());
+#[track_caller]
+fn wait_for_status(up: &Up, what: &str, is_wanted: impl Fn(&Value) -> bool) {
+    until(what, || wanted(of_victim(up, &["status"]), &is_wanted));
+}
+
+/// Waits until the other nodes have stored that the victim has started this often. Their answers then reveal a loss of its data.
+fn wait_until_remembered(up: &Up, starts: u64) {
+    for peer in ["n1", "n3"] {
+        until("a peer remembers the start", || {
+            // The running peer has locked its directory, so read a copy.
+            let copy = tempfile::tempdir().expect("a temporary directory");
+            for name in ["a", "b"].map(|ending| format!("{CONTINUITY_FILE}.{ending}")) {
+                fs::copy(up.directory.join(peer).join("data").join(&name), copy.path().join(name))
+                    .ok()?;
+            }
+            let disk = Arc::new(FileDisk::open(copy.path()).ok()?);
+            let loaded = SmallFile::new(disk, CONTINUITY_FILE).load().ok()??;
+            let peers = ContinuityState::read(Some(&loaded.bytes)).ok()??.peers;
+            peers.into_iter().find(|(id, life)| *id == NodeId(2) && life.starts >= starts)
+        });
     }
 }
 
 #[test]
 fn a_cluster_keeps_everything_when_a_node_is_killed_during_an_import() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let base_port = free_base_port();
-    let up = Up::start(&directory, base_port);
-    let file = unicode_data(scratch.path());
-    let file_name = file.to_str().expect("text");
+    kill_during_import(&unicode_data(SOME_LINES));
+}
 
-    // Kill one node in the middle of the import.
-    let import = [
-        "import",
-        "--table",
-        "unicode",
-        "--create",
-        "--format",
-        "csv",
-        "--delimiter",
-        ";",
-        "--key",
-        "1",
-    ];
-    let import = up
-        .command(&[&import[..], &["--in-flight", "16", file_name]].concat())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the program runs");
-    let began = Instant::now();
-    let table_made = || {
-        let tables = up.command(&["tables", "list"]).output().expect("the program runs");
-        String::from_utf8_lossy(&tables.stdout).contains("unicode")
-    };
-    while !table_made() {
-        assert!(began.elapsed() < LIMIT, "the import never began");
-    }
-    let (killed, process) = up.nodes[1].clone();
-    signal("-KILL", process);
-    let output = import.wait_with_output().expect("it was started here");
-    assert!(output.status.success(), "{}", describe(&output));
-    up.wait_for(&format!("{killed} died"));
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn a_cluster_keeps_everything_when_a_node_is_killed_during_a_long_import() {
+    kill_during_import(&unicode_data(ALL_LINES));
+}
+
+fn kill_during_import(text: &str) {
+    let launcher = cluster();
+    let up = launcher.start();
+    std::thread::scope(|scope| {
+        let importing = scope
+            .spawn(|| import(&up, text, &["--create", "--format", "csv", "--in-flight", "16"]));
+        until("the import begins", || {
+            importing.is_finished() || up.run(&["tables", "list"]).contains("unicode")
+        });
+        up.kill("n2");
+    });
 
     // The import is complete although one node is down, and the others report the dead node.
-    let export = scratch.path().join("export.txt");
-    let export_name = export.to_str().expect("text");
-    up.run(&["export", "--table", "unicode", "--output", export_name]);
-    assert!(
-        fs::read(&export).expect("written") == fs::read(&file).expect("there"),
-        "the export differs"
-    );
+    assert_exports(&up, text);
     up.wait_for_states(&["serving", "down", "serving"]);
     assert!(up.run(&["get", "unicode", "0041"]).starts_with("0041;"));
     up.fails(&["put", "unicode", "0041", "x", "--level", "all"], 3, "2 of");
 
     // Start the node again. All replicas can then be read.
-    let config = directory.join(&killed).join("quoit.toml");
-    let mut node = serve(&config);
-    up.wait_for_states(&["serving", "serving", "serving"]);
+    let victim = up.serve("n2");
+    up.wait_for_states(&["serving"; 3]);
     let before = up.run(&["get", "unicode", "0041", "--level", "all"]);
     assert!(before.starts_with("0041;"), "{before}");
     // A second import changes nothing.
-    let again = ["import", "--table", "unicode", "--delimiter", ";", "--key", "1", file_name];
-    up.run(&again);
-    up.run(&["export", "--table", "unicode", "--output", export_name]);
-    assert!(
-        fs::read(&export).expect("written") == fs::read(&file).expect("there"),
-        "the export differs"
-    );
-    drop(node.stdin.take());
-    assert!(node.wait().expect("it was started here").success());
+    import(&up, text, &[]);
+    assert_exports(&up, text);
+    victim.stop();
     up.stop();
 
     // A second `quoit up` continues with the data.
-    let up = Up::start(&directory, base_port);
+    let up = launcher.start();
     assert_eq!(up.run(&["get", "unicode", "0041", "--level", "all"]), before);
     up.stop();
 }
 
 #[test]
 fn a_node_that_was_down_gets_missed_writes_without_reads() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let up = Up::start(&directory, free_base_port());
-    let file = unicode_data(scratch.path());
-    let file_name = file.to_str().expect("text");
-    up.run(&["tables", "create", "unicode", "--r", "one"]);
-    let (away, process) = up.nodes[1].clone();
-    signal("-KILL", process);
-    up.wait_for(&format!("{away} died"));
-    let import = ["import", "--table", "unicode", "--delimiter", ";", "--key", "1", file_name];
-    up.run(&import);
-
-    // Start the node again, and kill it while it gets the missed writes.
-    let config = directory.join(&away).join("quoit.toml");
-    let mut node = serve(&config);
-    std::thread::sleep(Duration::from_millis(3_000));
-    signal("-KILL", node.id());
-    node.wait().expect("it was started here");
-    let node = serve(&config);
-    let began = Instant::now();
-    while up.exchanges(&away) < 2 {
-        assert!(began.elapsed() < LIMIT, "it makes no exchanges");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-
-    up.expect_whole(node, scratch.path(), &file);
+    miss_import(&unicode_data(SOME_LINES));
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
-fn a_node_with_a_wiped_disk_notices_it_and_is_refilled() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let up = Up::start(&directory, free_base_port());
-    let file = unicode_data(scratch.path());
-    let file_name = file.to_str().expect("text");
-    up.run(&["tables", "create", "unicode", "--r", "one"]);
-    let import = ["import", "--table", "unicode", "--delimiter", ";", "--key", "1", file_name];
-    up.run(&import);
-    // Wait until the others have heard how far this node has come. The node recognises by their answers that its disk
-    // was wiped.
-    std::thread::sleep(Duration::from_millis(2_500));
-    let (wiped, process) = up.nodes[1].clone();
-    signal("-KILL", process);
-    up.wait_for(&format!("{wiped} died"));
-    fs::remove_dir_all(directory.join(&wiped).join("data")).expect("it was stopped");
+#[ignore = "slow: .ci/run stories"]
+fn a_node_that_was_down_gets_many_missed_writes_without_reads() {
+    miss_import(&unicode_data(ALL_LINES));
+}
 
-    let node = serve(&directory.join(&wiped).join("quoit.toml"));
-    // The node can coordinate at once, because it asks the others. As a replica it answers only when it is refilled.
-    let began = Instant::now();
-    let is_whole = || up.status_of(&wiped)["state"] == "serving";
-    assert!(up.run(&["get", "unicode", "0041", "--level", "quorum"]).starts_with("0041;"));
-    while !is_whole() {
-        assert!(began.elapsed() < LIMIT, "it is not filled");
-        std::thread::sleep(Duration::from_millis(300));
-    }
-    up.expect_whole(node, scratch.path(), &file);
+fn miss_import(text: &str) {
+    let up = cluster().start();
+    up.run(&["tables", "create", "unicode", "--r", "one"]);
+    up.kill("n2");
+    import(&up, text, &[]);
+
+    // Start the node again, and kill it while it gets the missed writes.
+    let victim = up.serve("n2");
+    let client = up.client();
+    until("the first keys arrive", || {
+        let status = client.wait(client.inner().status(NodeId(2)));
+        status.is_ok_and(|it| it.tables.iter().any(|table| table.live_keys > 0))
+    });
+    victim.kill();
+    let victim = up.serve("n2");
+    wait_for_status(&up, "two exchanges are made", |it| {
+        it["counters"]["exchanges"].as_u64() >= Some(2)
+    });
+    assert_is_whole(&up, victim, text);
 }
 
 #[test]
 fn hints_are_delivered_although_both_nodes_are_killed() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
+    deliver_hints(&unicode_data(SOME_LINES));
+}
+
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn many_hints_are_delivered_although_both_nodes_are_killed() {
+    deliver_hints(&unicode_data(ALL_LINES));
+}
+
+fn deliver_hints(text: &str) {
     // Switch anti-entropy off, so that only hints can deliver the missed writes.
-    let settings = [("QUOIT_REPAIR_INTERVAL_SECONDS", "0")];
-    let up = Up::start_with(&directory, free_base_port(), &settings);
-    let file = unicode_data(scratch.path());
-    let file_name = file.to_str().expect("text");
+    let up = cluster().env("QUOIT_REPAIR_INTERVAL_SECONDS", "0").start();
     up.run(&["tables", "create", "unicode", "--r", "one"]);
-    let [(keeper, keeper_process), (away, away_process), _] = &up.nodes[..] else {
-        panic!("three nodes");
-    };
-    signal("-KILL", *away_process);
-    up.wait_for(&format!("{away} died"));
-    up.run(&["import", "--table", "unicode", "--delimiter", ";", "--key", "1", file_name]);
-    let lines = fs::read_to_string(&file).expect("text").lines().count() as u64;
-    let began = Instant::now();
-    while up.hints() < lines {
-        assert!(began.elapsed() < LIMIT, "{} of {lines} keys are noted", up.hints());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    up.kill("n2");
+    import(&up, text, &[]);
+    let lines = text.lines().count() as u64;
+    let hints = || up.nodes_of(&["hints"]);
+    until("each key has a hint", || wanted(hinted_keys(&hints()), |keys| *keys >= lines));
 
     // Kill both nodes while hints are delivered.
-    let config_of = |id: &str| directory.join(id).join("quoit.toml");
-    let mut node = serve_with(&config_of(away), &settings);
-    let began = Instant::now();
-    while up.hints() == lines {
-        assert!(began.elapsed() < LIMIT, "nothing is brought over");
-    }
-    signal("-KILL", node.id());
-    node.wait().expect("it was started here");
-    node = serve_with(&config_of(away), &settings);
-    signal("-KILL", *keeper_process);
-    up.wait_for(&format!("{keeper} died"));
-    let mut keeping = serve_with(&config_of(keeper), &settings);
-    let is_done = || {
-        let nodes = up.nodes_of(&["hints"]);
-        nodes.len() == 3 && up.hints() == 0
-    };
-    while !is_done() {
-        assert!(began.elapsed() < LIMIT, "{} keys wait still", up.hints());
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    signal("-KILL", keeping.id());
-    keeping.wait().expect("it was started here");
-    up.expect_whole_with(node, &[&up.nodes[2]], scratch.path(), &file);
+    let victim = up.serve("n2");
+    until("the delivery begins", || hinted_keys(&hints()) < lines);
+    victim.kill();
+    let victim = up.serve("n2");
+    up.kill("n1");
+    let keeper = up.serve("n1");
+    until("no hint is left", || wanted(hints(), |it| it.len() == 3 && hinted_keys(it) == 0));
+    keeper.kill();
+    up.kill("n3");
+    assert_exports(&up, text);
+    victim.stop();
+}
+
+/// Number of keys for which these nodes keep hints.
+fn hinted_keys(nodes: &[Value]) -> u64 {
+    let hints = nodes.iter().flat_map(|node| node["hints"].as_array().expect("a list"));
+    hints.map(|hints| hints["keys"].as_u64().expect("a number")).sum()
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
-fn an_old_copy_of_a_disk_is_recognised_and_refilled() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let up = Up::start(&directory, free_base_port());
-    let file = unicode_data(scratch.path());
-    let text = fs::read_to_string(&file).expect("text");
-    let (first, rest) = text.split_at(text.match_indices('\n').nth(9_999).expect("lines").0 + 1);
-    let import = |name: &str, part: &str| {
-        let path = scratch.path().join(name);
-        fs::write(&path, part).expect("written");
-        let path = path.to_str().expect("text");
-        up.run(&["import", "--table", "unicode", "--delimiter", ";", "--key", "1", path]);
-    };
+#[ignore = "slow: .ci/run stories"]
+fn a_node_with_a_wiped_disk_notices_it_and_is_refilled() {
+    let up = cluster().start();
+    let text = unicode_data(ALL_LINES);
     up.run(&["tables", "create", "unicode", "--r", "one"]);
-    import("first", first);
-    let (aged, process) = up.nodes[1].clone();
-    signal("-KILL", process);
-    up.wait_for(&format!("{aged} died"));
-    let (data, copy) = (directory.join(&aged).join("data"), scratch.path().join("copy"));
-    copy_directory(&data, &copy);
-    let config = directory.join(&aged).join("quoit.toml");
-    let mut node = serve(&config);
-    up.wait_for_states(&["serving"; 3]);
-    import("rest", rest);
-    // Wait until the others have stored how far this node has come, which they do every ten seconds.
-    std::thread::sleep(Duration::from_millis(12_000));
-    let incarnation = |up: &Up| {
-        let node = up.status_of(&aged);
-        (node["incarnation"].as_u64(), node["state"] == "serving")
-    };
-    let (before, _) = incarnation(&up);
-    signal("-KILL", node.id());
-    node.wait().expect("it was started here");
-    fs::remove_dir_all(&data).expect("it was stopped");
-    copy_directory(&copy, &data);
+    import(&up, &text, &[]);
+    wait_until_remembered(&up, 1);
+    up.kill("n2");
+    fs::remove_dir_all(up.directory.join("n2/data")).expect("it was stopped");
 
-    let node = serve(&config);
-    let began = Instant::now();
-    while !matches!(incarnation(&up), (now, true) if now > before) {
-        assert!(began.elapsed() < LIMIT, "it is not told, or not filled: {:?}", incarnation(&up));
-        std::thread::sleep(Duration::from_millis(300));
-    }
-    up.expect_whole(node, scratch.path(), &file);
+    let victim = up.serve("n2");
+    // The node can coordinate at once, because it asks the others. As a replica it answers only when it is refilled.
+    assert!(up.run(&["get", "unicode", "0041", "--level", "quorum"]).starts_with("0041;"));
+    wait_for_status(&up, "the node is refilled", |it| it["state"] == "serving");
+    assert_is_whole(&up, victim, &text);
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run stories"]
+fn an_old_copy_of_a_disk_is_recognised_and_refilled() {
+    let up = cluster().start();
+    let text = unicode_data(ALL_LINES);
+    let (first, rest) = text.split_at(unicode_data(10_000).len());
+    up.run(&["tables", "create", "unicode", "--r", "one"]);
+    import(&up, first, &[]);
+    up.kill("n2");
+    let data = up.directory.join("n2/data");
+    copy_folder(&data, &up.path("copy"));
+    let victim = up.serve("n2");
+    up.wait_for_states(&["serving"; 3]);
+    import(&up, rest, &[]);
+    wait_until_remembered(&up, 2);
+    let before = until("the node answers", || of_victim(&up, &["status"])["incarnation"].as_u64());
+    victim.kill();
+    fs::remove_dir_all(&data).expect("it was stopped");
+    copy_folder(&up.path("copy"), &data);
+
+    let victim = up.serve("n2");
+    wait_for_status(&up, "a new incarnation is refilled", |it| {
+        it["incarnation"].as_u64() > Some(before) && it["state"] == "serving"
+    });
+    assert_is_whole(&up, victim, &text);
+}
+
+#[test]
+#[ignore = "slow: .ci/run stories"]
 fn damaged_tables_are_found_and_rebuilt_and_never_read() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
     // The import fills several memtables, but too few for a compaction, which might meet the damage before the scrub.
-    let settings = [("QUOIT_STORAGE_MEMTABLE_MIB", "2"), ("QUOIT_STORAGE_BLOCK_CACHE_MIB", "1")];
-    let up = Up::start_with(&directory, free_base_port(), &settings);
-    let file = unicode_data(scratch.path());
-    let file_name = file.to_str().expect("text");
+    let up = cluster()
+        .env("QUOIT_STORAGE_MEMTABLE_MIB", "2")
+        .env("QUOIT_STORAGE_BLOCK_CACHE_MIB", "1")
+        .start();
+    let text = unicode_data(ALL_LINES);
     up.run(&["tables", "create", "unicode"]);
-    up.run(&["import", "--table", "unicode", "--delimiter", ";", "--key", "1", file_name]);
-    let (struck, process) = up.nodes[1].clone();
-    signal("-KILL", process);
-    up.wait_for(&format!("{struck} died"));
-    let table = oldest_table(&directory.join(&struck).join("data"));
+    import(&up, &text, &[]);
+    up.kill("n2");
+    let table = oldest_table(&up.directory.join("n2/data"));
     let mut bytes = fs::read(&table).expect("readable");
     // Do not damage the end of the file: opening the tables would notice that, and rebuild all of them.
     let end = bytes.len().saturating_sub(bytes.len() / 4);
     (1_000..end).step_by(40_000).for_each(|at| bytes[at] ^= 0x10);
     fs::write(&table, bytes).expect("written");
 
-    let mut node = serve_with(&directory.join(&struck).join("quoit.toml"), &settings);
-    let began = Instant::now();
-    let scrub = || {
-        let nodes = up.nodes_of(&["scrub", "status"]);
-        nodes.into_iter().find(|node| node["node"] == struck.as_str())
-    };
     // While the scrub runs, export the table through a quorum again and again. It must always be complete.
-    let export = scratch.path().join("export.txt");
-    let export_name = export.to_str().expect("text");
-    let (mut found, mut is_through) = (0, false);
-    while !is_through {
-        assert!(began.elapsed() < LIMIT, "{:?}", scrub());
-        let _ = fs::remove_file(&export);
-        up.run(&["export", "--table", "unicode", "--output", export_name]);
-        assert!(fs::read(&export).expect("written") == fs::read(&file).expect("there"));
-        let Some(scrub) = scrub() else { continue };
-        let number = |name: &str| scrub[name].as_u64().expect("a number");
-        found = found.max(number("damaged_keys") + number("unreadable_blocks"));
-        is_through = number("ended_ms") > 0 && found > 0 && number("damaged_keys_left") == 0;
-    }
-    // Afterwards the node has rebuilt the damaged keys, and answers reads at level all.
-    let text = fs::read_to_string(&file).expect("text");
-    let keys: Vec<&str> =
-        text.lines().step_by(211).map(|line| &line[..line.find(';').expect("a key")]).collect();
-    let began = Instant::now();
-    // When it gives up the damaged blocks, it counts for none of their virtual nodes until these are refilled.
-    let is_answered = |key: &&str| {
-        let output = up
-            .command(&["get", "unicode", key, "--level", "all"])
-            .output()
-            .expect("the program runs");
-        let text = describe(&output);
-        let is_refilling = text.contains(&format!("{struck} may have lost writes"));
-        assert!(output.status.success() || is_refilling, "{key}: {text}");
+    let victim = up.serve("n2");
+    let mut has_found = false;
+    until("the scrub has found and rebuilt the damage", || {
+        assert_exports(&up, &text);
+        wanted(of_victim(&up, &["scrub", "status"]), |scrub| {
+            let has = |name: &str| scrub[name].as_u64() > Some(0);
+            has_found |= has("damaged_keys") || has("unreadable_blocks");
+            has_found && has("ended_ms") && scrub["damaged_keys_left"] == 0
+        })
+    });
+    // Afterwards the node answers reads at level all. When it gives up the damaged blocks, it counts for none of their virtual
+    // nodes until these are refilled.
+    let is_answered = |line: &str| {
+        let (key, _) = line.split_once(';').expect("a key");
+        let output =
+            up.command(&["get", "unicode", key, "--level", "all"]).output().expect("it runs");
+        let said = describe(&output);
+        assert!(
+            output.status.success() || said.contains("n2 may have lost writes"),
+            "{key}: {said}"
+        );
         output.status.success()
     };
-    let is_whole = || {
-        let node = up.status_of(&struck);
-        let before = node["unreadable"].as_u64().expect("a number");
-        keys.iter().all(is_answered) && up.status_of(&struck)["unreadable"].as_u64() == Some(before)
-    };
-    while !is_whole() {
-        assert!(began.elapsed() < LIMIT, "it meets keys that it cannot read");
-    }
-    drop(node.stdin.take());
-    assert!(node.wait().expect("it was started here").success());
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory");
-    for entry in fs::read_dir(from).expect("it is there").map(|entry| entry.expect("an entry")) {
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("a type").is_dir() {
-            copy_directory(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), &target).expect("copied");
-        }
-    }
+    let unreadable = || of_victim(&up, &["status"])["unreadable"].as_u64();
+    until("the node meets no unreadable key", || {
+        let before = unreadable();
+        before.is_some() && text.lines().step_by(211).all(is_answered) && unreadable() == before
+    });
+    victim.stop();
 }
 
 /// The oldest file of a node's sorted tables. The newest one may be unfinished, and the node then deletes it at its start.

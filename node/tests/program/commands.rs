@@ -3,15 +3,14 @@
 
 use std::fs::{self, File};
 use std::process::Stdio;
-use std::time::Duration;
 
-use crate::cluster::{Up, describe, signal};
-use crate::ports::free_base_port;
+use quoit_sandbox::{Signal, describe, signal, until};
+
+use crate::{cluster, shared_cluster};
 
 #[test]
 fn a_user_meets_clear_errors_and_resolves_siblings() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = shared_cluster();
 
     up.fails(&["get", "nowhere", "key"], 2, "nowhere");
     up.fails(&["tables", "create", "wide", "--n", "3", "--w", "4"], 2, "N=3");
@@ -26,7 +25,9 @@ fn a_user_meets_clear_errors_and_resolves_siblings() {
     up.run(&["delete", "plain", "hello"]);
     up.fails(&["get", "plain", "hello"], 1, "");
     up.run(&["put", "plain", "brief", "x", "--ttl", "1ms"]);
-    std::thread::sleep(Duration::from_millis(20));
+    until("the value expires", || {
+        !up.command(&["get", "plain", "brief"]).output().expect("it runs").status.success()
+    });
     up.fails(&["get", "plain", "brief"], 1, "");
     up.fails(&["put", "plain", &"k".repeat(5_000), "x"], 2, "4096");
     up.fails(&["put", "plain", "hello", "x", "--level", "4"], 2, "N=3");
@@ -73,18 +74,16 @@ fn a_user_meets_clear_errors_and_resolves_siblings() {
         "--json",
     ]);
     assert!(serde_json::from_str::<serde_json::Value>(&bench).is_ok(), "{bench}");
-    up.stop();
 }
 
 #[test]
 fn a_change_may_be_done_if_its_result_cannot_be_written() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    let up = cluster().nodes(1).start();
     let exit_code = |arguments: &[&str]| {
         let full = File::options().write(true).open("/dev/full").expect("Linux has this device");
         up.command(arguments).stdout(full).status().expect("the program runs").code()
     };
-    let file = scratch.path().join("fruit.csv");
+    let file = up.path("fruit.csv");
     fs::write(&file, "1,apples\n").expect("a temporary file");
     let file = file.to_str().expect("it has a plain name");
     let import = ["import", file, "--table", "fruit", "--create", "--key", "1", "--json"];
@@ -109,16 +108,14 @@ fn a_change_may_be_done_if_its_result_cannot_be_written() {
 
 #[test]
 fn an_export_that_is_interrupted_leaves_no_file() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "plain"]);
     up.run(&["put", "plain", "hello", "world"]);
-    let folder = scratch.path().join("exports");
+    let folder = up.path("exports");
     fs::create_dir(&folder).expect("a temporary directory");
     let output = folder.join("plain.txt");
     // The export needs an answer of each node, so it lasts until it is interrupted.
-    let (_, stopped) = up.nodes[2];
-    signal("-STOP", stopped);
+    up.signal("n3", Signal::STOP);
     let mut export = up
         .command(&["export", "plain", "--level", "all", "--output"])
         .arg(&output)
@@ -126,13 +123,11 @@ fn an_export_that_is_interrupted_leaves_no_file() {
         .spawn()
         .expect("the program starts");
     let partial = folder.join("plain.txt.partial");
-    while !partial.exists() && export.try_wait().expect("ours").is_none() {
-        std::thread::yield_now();
-    }
+    until("the export begins", || partial.exists() || export.try_wait().expect("ours").is_some());
     // Unlike an interrupt, this signal also ends programs that a shell has started in the background.
-    signal("-TERM", export.id());
+    signal(Signal::TERM, export.id());
     let ended = export.wait_with_output().expect("ours");
-    signal("-CONT", stopped);
+    up.signal("n3", Signal::CONT);
     assert_eq!(ended.status.code(), Some(143), "{}", describe(&ended));
     assert!(describe(&ended).contains("plain.txt.partial was removed"), "{}", describe(&ended));
     assert_eq!(fs::read_dir(&folder).expect("ours").count(), 0);
@@ -141,12 +136,11 @@ fn an_export_that_is_interrupted_leaves_no_file() {
 
 #[test]
 fn a_traced_request_reports_the_time_of_each_stage_and_node() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
-    up.run(&["tables", "create", "carts"]);
-    up.run(&["put", "carts", "alice", "3 apples", "--level", "all"]);
+    let up = shared_cluster();
+    up.run(&["tables", "create", "traced"]);
+    up.run(&["put", "traced", "alice", "3 apples", "--level", "all"]);
     let id = "0af7651916cd43dd8448eb211c80319c";
-    let traced = up.run(&["get", "carts", "alice", "--json", &format!("--trace={id}")]);
+    let traced = up.run(&["get", "traced", "alice", "--json", &format!("--trace={id}")]);
     let document: serde_json::Value = serde_json::from_str(&traced).expect("JSON");
     let trace = &document["trace"];
     assert_eq!(trace["id"], id, "{traced}");
@@ -163,6 +157,5 @@ fn a_traced_request_reports_the_time_of_each_stage_and_node() {
     let log_of = |node| fs::read_to_string(up.directory.join(node).join("log.txt")).expect("a log");
     let is_named = ["n1", "n2", "n3"].into_iter().any(|node| log_of(node).contains(id));
     assert!(is_named, "the coordinator names the trace in its log");
-    up.fails(&["get", "carts", "alice", "--trace=7"], 2, "32 hexadecimal digits");
-    up.stop();
+    up.fails(&["get", "traced", "alice", "--trace=7"], 2, "32 hexadecimal digits");
 }

@@ -5,15 +5,14 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use quoit_client::Context;
+use quoit_sandbox::{Up, until};
 
-use crate::backup::client;
-use crate::cluster::Up;
-use crate::disks::until;
-use crate::ports::free_base_port;
+use crate::cluster;
+use crate::directories::add_directories;
 
 /// Writes two values that go to a blob file: `a` and `b`, each of which repeats its key.
 fn write_large(up: &Up, table: &str) {
-    let table = client(up).table(table).expect("there");
+    let table = up.client().table(table).expect("there");
     for key in ["a", "b"] {
         table.put(key, key.repeat(600_000), &Context::none()).expect("it is available");
     }
@@ -45,8 +44,7 @@ fn is_restorable(up: &Up, name: &str, directories: &[&str]) -> bool {
 
 #[test]
 fn no_snapshot_is_complete_without_the_only_copy_of_a_value_until_its_loss_is_accepted() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    let up = cluster().nodes(1).start();
     up.run(&["tables", "create", "t"]);
     write_large(&up, "t");
     spoil(&up, "n1", value_of(b'a'));
@@ -65,8 +63,7 @@ fn no_snapshot_is_complete_without_the_only_copy_of_a_value_until_its_loss_is_ac
 
 #[test]
 fn an_ordered_scrub_repairs_values_and_the_structure_of_files() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "t", "--w", "all"]);
     write_large(&up, "t");
     spoil(&up, "n1", value_of(b'a'));
@@ -82,16 +79,13 @@ fn an_ordered_scrub_repairs_values_and_the_structure_of_files() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_snapshot_is_complete_while_failed_disks_have_different_shards() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
-    Up::start(&directory, base_port).stop();
-    for path in ["n1", "n2", "n3"].map(|node| directory.join(node).join("quoit.toml")) {
-        let text = fs::read_to_string(&path).expect("ours");
-        let list = r#"data_directories = ["data", "b"]"#;
-        fs::write(path, text.replace(r#"data_directory = "data""#, list)).expect("ours");
-    }
-    let up = Up::start(&directory, base_port);
+    let launcher = cluster();
+    let directory = &launcher.directory;
+    launcher.start().stop();
+    add_directories(&launcher, &["n1", "n2", "n3"], r#""b""#);
+    let up = launcher.start();
     up.run(&["shards", "2", "--yes"]);
     up.wait_for_states(&["serving"; 3]);
     up.run(&["tables", "create", "t"]);

@@ -2,29 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use quoit_client::{ClientBuilder, Context, Level, Profile, blocking};
+use quoit_client::{Context, Level, Profile};
+use quoit_sandbox::Up;
 
-use crate::cluster::Up;
-use crate::ports::free_base_port;
+use crate::cluster;
 
 /// Far above the time that a write takes on a busy host.
 const DISTANCE: Duration = Duration::from_millis(500);
 /// Number of keys that are written.
 const KEYS: usize = 12;
 
-/// Starts six nodes in two datacenters, and creates the table `t`.
-fn start(directory: &std::path::Path) -> Up {
-    let distance = format!("{}ms", DISTANCE.as_millis());
-    let options = ["--datacenters", "2", "--distance", &distance];
-    let up = Up::start_as(directory, free_base_port(), 6, &[], &options);
-    up.run(&["tables", "create", "t"]);
-    up
-}
-
 /// How long a write to each key takes for a client in the first datacenter, in ascending order.
 fn write_times(up: &Up, level: Level) -> Vec<Duration> {
-    let builder = ClientBuilder::from_directory(up.client()).expect("up wrote it");
-    let client = blocking::connect(builder).expect("the cluster is up");
+    let client = up.client();
     let table = client.table("t").expect("it was made");
     let table = table.with_profile(&Profile::new().write_level(level));
     let write = |key: usize| {
@@ -39,9 +29,10 @@ fn write_times(up: &Up, level: Level) -> Vec<Duration> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn only_writes_that_wait_for_another_datacenter_take_the_distance() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = start(&scratch.path().join("data"));
+    let up = cluster().nodes(6).datacenters(2).distance(DISTANCE).start();
+    up.run(&["tables", "create", "t"]);
     let nodes = up.nodes_of(&["status"]);
     let places: Vec<_> = nodes.iter().map(|node| node["datacenter"].as_str()).collect();
     assert_eq!(places, ["dc1", "dc1", "dc1", "dc2", "dc2", "dc2"].map(Some));
@@ -51,9 +42,14 @@ fn only_writes_that_wait_for_another_datacenter_take_the_distance() {
         assert!(near[KEYS / 2] < DISTANCE, "{level}: {near:?}");
     }
     // Each key has three replicas in each datacenter, so more than half of all are never in one.
-    for level in [Level::Quorum, Level::EachQuorum, Level::All] {
-        let far = write_times(&up, level);
-        assert!(far[0] >= DISTANCE, "{level}: {far:?}");
-    }
+    std::thread::scope(|scope| {
+        for level in [Level::Quorum, Level::EachQuorum, Level::All] {
+            let up = &up;
+            scope.spawn(move || {
+                let far = write_times(up, level);
+                assert!(far[0] >= DISTANCE, "{level}: {far:?}");
+            });
+        }
+    });
     up.stop();
 }

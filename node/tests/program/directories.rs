@@ -4,20 +4,18 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quoit_client::{ClientBuilder, Context, NodeId, blocking};
+use quoit_client::{Context, blocking};
+use quoit_sandbox::{Launcher, Up, describe, until};
 use serde_json::Value;
 
-use crate::backup::{carry, client, fill, held};
-use crate::cluster::{Up, describe, serve, signal};
-use crate::disks::until;
-use crate::ports::free_base_port;
+use crate::backup::{carry, fill, held};
+use crate::cluster;
 
 /// Gives the nodes of a stopped cluster further data directories.
-fn add_directories(cluster: &Path, nodes: &[&str], further: &str) {
-    for path in nodes.iter().map(|node| cluster.join(node).join("quoit.toml")) {
-        let list = format!("data_directories = [\"data\", {further}]");
-        let text = fs::read_to_string(&path).expect("ours");
-        fs::write(path, text.replace("data_directory = \"data\"", &list)).expect("ours");
+pub(super) fn add_directories(launcher: &Launcher, nodes: &[&str], further: &str) {
+    let list = format!("data_directories = [\"data\", {further}]");
+    for node in nodes {
+        launcher.edit_config(node, |text| text.replace("data_directory = \"data\"", &list));
     }
 }
 
@@ -55,16 +53,9 @@ fn use_all_shards(up: &Up, client: &blocking::Client, round: &str) {
     up.run(&["tables", "create", round]);
 }
 
-/// The number of keys in each of three nodes.
-#[tokio::main(flavor = "current_thread")]
-async fn live_keys(up: &Up) -> Vec<u64> {
-    let builder = ClientBuilder::from_directory(up.client()).expect("ours");
-    let (client, mut keys) = (builder.connect().await.expect("it runs"), Vec::new());
-    for node in 1..=3 {
-        let status = client.status(NodeId(node)).await.expect("it answers");
-        keys.push(status.tables.iter().map(|it| it.live_keys).sum());
-    }
-    keys
+/// The number of keys in each node.
+fn live_keys(up: &Up) -> Vec<u64> {
+    up.statuses().iter().map(|status| status.tables.iter().map(|it| it.live_keys).sum()).collect()
 }
 
 /// Whether a further data directory has files of snapshots.
@@ -73,16 +64,17 @@ fn has_annex(directory: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
-    Up::start(&directory, base_port).stop();
-    add_directories(&directory, &["n1", "n2", "n3"], r#""b", "c", "d""#);
-    let up = Up::start(&directory, base_port);
+    let launcher = cluster().vnodes(64);
+    let directory = &launcher.directory;
+    launcher.start().stop();
+    add_directories(&launcher, &["n1", "n2", "n3"], r#""b", "c", "d""#);
+    let up = launcher.start();
     up.run(&["shards", "4", "--yes"]);
     up.wait_for_states(&["serving"; 3]);
     assert_eq!([0, 1, 2].map(|node| shares(&up, node)), ["1 1 1 1"; 3]);
-    let first = client(&up);
+    let first = up.client();
     fill(&up, &first);
     for policy in ["latest", "register"] {
         up.run(&["tables", "create", policy, "--policy", policy]);
@@ -92,7 +84,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     up.run(&["snapshot", "create", "moved"]);
 
     // The disk of the first shard goes away, with the votes and the audit log.
-    let (lost, aside): (PathBuf, _) = (directory.join("n1/data"), scratch.path().join("unmounted"));
+    let (lost, aside): (PathBuf, _) = (directory.join("n1/data"), launcher.path("unmounted"));
     up.fails(&["disks", "replace", "n1", text(&lost), "--yes"], 2, "works");
     fs::rename(&lost, &aside).expect("ours");
     up.wait_for_states(&["degraded", "serving", "serving"]);
@@ -106,9 +98,9 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
 
     // The node starts without it, and does not take an empty directory for it.
     fs::create_dir(&lost).expect("ours");
-    let up = Up::start(&directory, base_port);
+    let up = launcher.start();
     up.wait_for_states(&["degraded", "serving", "serving"]);
-    let second = client(&up);
+    let second = up.client();
     use_all_shards(&up, &second, "started");
     assert_eq!(fs::read_dir(&lost).expect("ours").count(), 0);
     up.fails(&["disks", "balance", "n1"], 2, "is empty or missing");
@@ -131,13 +123,14 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
-    let up = Up::start_sized(&directory, base_port, 1, &[]);
+    let launcher = cluster().nodes(1);
+    let directory = &launcher.directory;
+    let up = launcher.start();
     up.run(&["shards", "4", "--yes"]);
     let before = {
-        let client = client(&up);
+        let client = up.client();
         fill(&up, &client);
         // Too much to be moved without an order. The keys are many, so that each shard gets more than 1 MiB of them.
         up.run(&["tables", "create", "large"]);
@@ -155,8 +148,8 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     up.run(&["snapshot", "create", "flushed"]);
     up.stop();
 
-    add_directories(&directory, &["n1"], r#""b""#);
-    let up = Up::start_sized(&directory, base_port, 1, &[("QUOIT_STORAGE_MEMTABLE_MIB", "1")]);
+    add_directories(&launcher, &["n1"], r#""b""#);
+    let up = launcher.env("QUOIT_STORAGE_MEMTABLE_MIB", "1").start();
     assert_eq!(
         (shares(&up, 0), &up.nodes_of(&["disks"])[0]["is_balanced"]),
         ("4 0".into(), &false.into())
@@ -165,21 +158,21 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     assert_eq!(shares(&up, 0), "2 2");
     up.wait_for_states(&["serving"]);
     assert!(!directory.join("n1/data/shards-4/3").exists());
-    let tables = |up: &Up| ["names", "carts", "large"].map(|table| held(&client(up), table));
+    let tables = |up: &Up| ["names", "carts", "large"].map(|table| held(&up.client(), table));
     assert!(before == tables(&up));
 
     up.run(&["snapshot", "create", "all"]);
     assert!(has_annex(&directory.join("n1/b")));
-    let folders = carry(&up, "all", &scratch.path().join("backup"));
+    let folders = carry(&up, "all", &launcher.path("backup"));
     up.stop();
 
     // The files stay while the folder of the snapshots is away, and go with their snapshot even if their disk is away then.
     let start_without = |name: &str| {
-        fs::rename(directory.join(name), scratch.path().join("away")).expect("ours");
-        Up::start_sized(&directory, base_port, 1, &[])
+        fs::rename(directory.join(name), launcher.path("away")).expect("ours");
+        launcher.start()
     };
     let put_back =
-        |name: &str| fs::rename(scratch.path().join("away"), directory.join(name)).expect("ours");
+        |name: &str| fs::rename(launcher.path("away"), directory.join(name)).expect("ours");
     start_without("n1/data/snapshots").stop();
     put_back("n1/data/snapshots");
     let up = start_without("n1/b");
@@ -187,9 +180,9 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     up.stop();
     put_back("n1/b");
     assert!(has_annex(&directory.join("n1/b")));
-    Up::start_sized(&directory, base_port, 1, &[]).stop();
+    launcher.start().stop();
     assert!(!has_annex(&directory.join("n1/b")));
-    let other = Up::start_sized(&scratch.path().join("other"), free_base_port(), 1, &[]);
+    let other = cluster().nodes(1).start();
     other.run(&["restore", &folders[0]]);
     assert!(before == tables(&other));
     other.stop();
@@ -197,17 +190,16 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
 
 #[test]
 fn a_known_member_without_any_of_its_disks_waits_for_them_and_loses_nothing() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (directory, base_port) = (scratch.path().join("cluster"), free_base_port());
-    let up = Up::start(&directory, base_port);
+    let launcher = cluster();
+    let directory = &launcher.directory;
+    let up = launcher.start();
     up.run(&["tables", "create", "single", "--n", "1"]);
-    signal("-KILL", up.nodes[0].1);
-    up.wait_for("n1 died");
+    up.kill("n1");
     let at = |name: &str| directory.join("n1").join(name);
-    add_directories(&directory, &["n1"], r#""b""#);
+    add_directories(&launcher, &["n1"], r#""b""#);
     fs::rename(at("data"), at("unmounted")).expect("ours");
     let config = at("quoit.toml");
-    let mut node = serve(&config);
+    let node = up.serve("n1");
     until("the node waits", || {
         let output = up.command(&["ready", "--config", text(&config)]).output().expect("it runs");
         describe(&output).contains("waits for its disks")
@@ -218,7 +210,6 @@ fn a_known_member_without_any_of_its_disks_waits_for_them_and_loses_nothing() {
     fs::remove_file(at("b/.provisional")).expect("ours");
     // A node that had taken a new incarnation would stay degraded, because of the table with N = 1.
     up.wait_for_states(&["serving"; 3]);
-    drop(node.stdin.take());
-    assert!(node.wait().expect("ours").success());
+    node.stop();
     up.stop();
 }

@@ -1,36 +1,22 @@
 //! What a node does about its disk.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
-use crate::cluster::{Up, serve};
-use crate::ports::free_base_port;
+use quoit_sandbox::until;
 
-/// Deadline for what a node does by itself.
-const LIMIT: Duration = Duration::from_secs(120);
-
-#[track_caller]
-pub(super) fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_true() {
-        assert!(began.elapsed() < LIMIT, "it does not happen that {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
+use crate::cluster;
 
 #[test]
 fn a_node_stops_when_its_data_directory_is_deleted() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let up = Up::start_sized(&directory, free_base_port(), 1, &[]);
+    let launcher = cluster().nodes(1);
+    let up = launcher.start();
     up.run(&["tables", "create", "t"]);
     let mut put = up.command(&["put", "t", "k", "v"]);
     up.stop();
-    let mut node = serve(&directory.join("n1/quoit.toml"));
+    let mut node = launcher.serve("n1");
     until("the node serves", || put.output().expect("it runs").status.success());
-    fs::rename(directory.join("n1/data"), scratch.path().join("gone")).expect("ours");
-    until("the node stops", || node.try_wait().expect("ours").is_some());
-    assert!(!node.wait().expect("ours").success());
+    fs::rename(launcher.directory.join("n1/data"), launcher.path("gone")).expect("ours");
+    assert_ne!(node.exit_code(), Some(0), "the node stops");
 }
 
 #[test]
@@ -44,9 +30,8 @@ fn the_units_pass_the_id_of_the_boot_which_they_hide() {
 
 #[test]
 fn the_space_of_a_dropped_table_returns_without_further_writes() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
-    let value = scratch.path().join("value");
+    let up = cluster().nodes(1).start();
+    let value = up.path("value");
     let random =
         (0..1_u64 << 18).flat_map(|n| n.pow(3).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
     fs::write(&value, random.collect::<Vec<u8>>()).expect("ours");

@@ -1,12 +1,12 @@
 //! Commands for the items of a partition key.
 
-use crate::cluster::{Up, describe};
-use crate::ports::free_base_port;
+use quoit_sandbox::describe;
+
+use crate::cluster;
 
 #[test]
 fn a_delete_says_that_items_stay_and_can_delete_all() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    let up = cluster().nodes(1).start();
     up.run(&["tables", "create", "diary"]);
     for day in ["1", "2"] {
         up.run(&["put", "diary", "alice", "rain", "--sort", day]);
@@ -17,23 +17,28 @@ fn a_delete_says_that_items_stay_and_can_delete_all() {
     assert_eq!(up.json(&["delete", "diary", "alice", "--all-items"])["deleted"], 2);
     assert_eq!(up.run(&["scan", "diary", "alice"]), "");
     assert!(!said().contains("--all-items"), "{}", said());
-    up.stop();
 }
 
 #[test]
 fn a_copy_gets_the_policy_that_the_export_names_or_the_import_says_which_it_has() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
-    up.run(&["tables", "create", "seats", "--policy", "register"]);
-    up.run(&["add", "seats", "sold", "--ttl", "1h"]);
-    let file = scratch.path().join("seats.jsonl");
+    let up = cluster().nodes(1).start();
+    up.run(&["tables", "create", "tickets", "--policy", "register"]);
+    up.run(&["add", "tickets", "sold", "--ttl", "1h"]);
+    let file = up.path("tickets.jsonl");
     let file = file.to_str().expect("text");
-    up.fails(&["export", "seats", "--format", "jsonl", "--output", file], 0, "--policy register");
+    up.fails(&["export", "tickets", "--format", "jsonl", "--output", file], 0, "--policy register");
     let import = ["import", file, "--create", "--restore", "--table"];
-    up.fails(&[&import[..], &["plain"]].concat(), 0, "latest: an export has no options");
-    up.fails(&[&import[..], &["plain", "--policy", "register"]].concat(), 2, "policy latest");
-    up.fails(&[&import[..], &["copy", "--policy", "register"]].concat(), 0, "fencing tokens");
-    assert_eq!(up.run(&["add", "copy", "sold"]), "2\n");
-    assert!(up.json(&["get", "copy", "sold"])["siblings"][0]["expires_ms"].is_u64());
-    up.stop();
+    up.fails(&[&import[..], &["tickets-plain"]].concat(), 0, "latest: an export has no options");
+    up.fails(
+        &[&import[..], &["tickets-plain", "--policy", "register"]].concat(),
+        2,
+        "policy latest",
+    );
+    up.fails(
+        &[&import[..], &["tickets-copy", "--policy", "register"]].concat(),
+        0,
+        "fencing tokens",
+    );
+    assert_eq!(up.run(&["add", "tickets-copy", "sold"]), "2\n");
+    assert!(up.json(&["get", "tickets-copy", "sold"])["siblings"][0]["expires_ms"].is_u64());
 }

@@ -3,24 +3,21 @@
 use std::collections::BTreeSet;
 
 use quoit_client::{
-    Change, ClientBuilder, ConditionError, Context, Format, Level, Profile, Session, TypedError,
-    Union, UpdateError, WriteError, blocking,
+    Change, ConditionError, Context, Format, Level, Profile, Session, TypedError, Union,
+    UpdateError, WriteError,
 };
 
-use crate::cluster::Up;
-use crate::ports::free_base_port;
+use crate::{cluster, shared_cluster};
 
 /// Eight writers change one key at once: each adds elements to a set. No acknowledged element is lost, and no
 /// sibling is left.
 #[test]
 fn concurrent_updates_of_one_key_lose_nothing() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = shared_cluster();
     up.run(&["tables", "create", "sets", "--policy", "siblings"]);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let builder = ClientBuilder::from_directory(up.client()).expect("up wrote it");
-        let client = builder.connect().await.expect("the cluster is up");
+        let client = up.client_async().await;
         let table = client.table("sets").await.expect("it was made");
         let sets = table.typed::<BTreeSet<u32>>(Format::MessagePack);
         let mut writers = tokio::task::JoinSet::new();
@@ -53,17 +50,15 @@ fn concurrent_updates_of_one_key_lose_nothing() {
         assert!(table.get("shared").await.expect("all are up").is_absent());
         client.close().await;
     });
-    up.stop();
 }
 
 /// Forty tasks want the same name at once. At most one gets it, and all later attempts fail.
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn of_concurrent_conditional_puts_at_most_one_succeeds() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "names", "--policy", "siblings"]);
-    let builder = ClientBuilder::from_directory(up.client()).expect("up wrote it");
-    let client = blocking::connect(builder).expect("the cluster is up");
+    let client = up.client();
     let names = client.table("names").expect("it was made").inner().clone();
     client.wait(async {
         for round in 0..20 {
@@ -102,13 +97,11 @@ fn of_concurrent_conditional_puts_at_most_one_succeeds() {
 /// write would not find it.
 #[test]
 fn a_session_reads_its_own_writes_at_level_one() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
-    up.run(&["tables", "create", "carts"]);
-    let builder = ClientBuilder::from_directory(up.client()).expect("up wrote it");
-    let client = blocking::connect(builder).expect("the cluster is up");
+    let up = shared_cluster();
+    up.run(&["tables", "create", "sessions"]);
+    let client = up.client();
     let session = Profile::new().read_level(Level::One).session(Session::new());
-    let carts = client.table("carts").expect("it was made").with_profile(&session);
+    let carts = client.table("sessions").expect("it was made").with_profile(&session);
     for round in 0..200 {
         let value = format!("{round} apples");
         carts.put("alice", value.clone(), &Context::none()).expect("all are up");
@@ -116,7 +109,6 @@ fn a_session_reads_its_own_writes_at_level_one() {
         assert_eq!(reading.single().expect("it is there").bytes, value);
     }
     client.close();
-    up.stop();
 }
 
 /// The example is compiled with the tests, so the README's lines are too.

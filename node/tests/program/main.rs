@@ -1,4 +1,6 @@
-//! Runs the `quoit` program as its users do, with real clusters (module `cluster`).
+//! Runs the `quoit` program as its users do, with real clusters from `quoit_sandbox`.
+//!
+//! All tests with real nodes are in this one program, so that it is linked once and their waits overlap.
 //!
 //! Everything stays on loopback and in a temporary directory. Tests end only processes that they started, by process
 //! id.
@@ -7,7 +9,6 @@ mod backup;
 mod bench;
 mod buckets;
 mod catching_up;
-mod cluster;
 mod codes;
 mod commands;
 mod copies;
@@ -17,21 +18,44 @@ mod dashboards;
 mod datacenters;
 mod directories;
 mod disks;
+mod http;
 mod items;
 mod library;
 mod members;
 mod modes;
 mod named;
 mod objects;
-mod ports;
 mod registers;
 mod reload;
 mod replicas;
 mod schemas;
 mod security;
 mod shards;
+mod systemd;
 mod tracking;
 mod transactions;
 mod up;
 mod volumes;
 mod watch;
+
+use quoit_sandbox::{Launcher, Shared};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
+
+/// A cluster for one test, which is not started yet.
+fn cluster() -> Launcher {
+    Launcher::new(PROGRAM)
+}
+
+/// The running cluster for tests that only need tables. No two tests may use the same table name.
+fn shared_cluster() -> Shared {
+    Shared::get(PROGRAM)
+}
+
+/// Checks that an output warns once of a build that is not optimised, and of no other build.
+#[track_caller]
+fn assert_names_the_build(output: &str) {
+    let warnings =
+        output.lines().filter(|it| it.contains("not optimised") && it.contains("--release"));
+    assert_eq!(warnings.count(), usize::from(cfg!(not_optimised)), "{output}");
+}

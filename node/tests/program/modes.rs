@@ -2,26 +2,22 @@
 //! everybody can read the files that others need.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
-use crate::ports::free_base_port;
+use quoit_sandbox::succeeds;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
+use crate::{PROGRAM, cluster};
+
+/// A script that runs its further arguments with the umask in its first.
+const WITH_UMASK: &str = "umask $0; exec \"$@\"";
 
 /// The program `quoit`, run with a umask.
 fn quoit(umask: &str) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-c", "umask $0; exec \"$@\"", umask, PROGRAM]);
+    command.args(["-c", WITH_UMASK, umask, PROGRAM]);
     command
-}
-
-#[track_caller]
-fn done(command: &mut Command) {
-    let output = command.output().expect("the program runs");
-    assert!(output.status.success(), "{output:?}");
 }
 
 fn mode(path: &Path) -> u32 {
@@ -53,15 +49,15 @@ fn nodes_can_read_the_certificates_that_are_made_for_them() {
             command.arg("ca");
             command
         };
-        done(ca().args(["members", "--config"]).arg(&config).arg("--dir").arg(directory));
+        succeeds(ca().args(["members", "--config"]).arg(&config).arg("--dir").arg(directory));
         let issue = ["issue", "--for-client", "shop", "--dir"];
-        done(
+        succeeds(
             ca().args(issue)
                 .arg(directory.join("authority"))
                 .arg("--out")
                 .arg(directory.join("new/shop")),
         );
-        done(
+        succeeds(
             ca().args(["revoke", "--dir"])
                 .arg(directory.join("authority"))
                 .arg(directory.join("new/shop/client.pem")),
@@ -87,48 +83,17 @@ fn nodes_can_read_the_certificates_that_are_made_for_them() {
     }
 }
 
-/// A cluster of one node. It is stopped when this is dropped.
-struct Up(Child);
-
-impl Drop for Up {
-    fn drop(&mut self) {
-        // `quoit up` ignores its standard input, so stop it with a signal.
-        let _ = Command::new("kill").args(["-INT", &self.0.id().to_string()]).status();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn data_snapshots_and_exports_are_for_their_own_user() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path().join("data");
-    let mut process = quoit("000")
-        .args(["up", "--nodes", "1", "--vnodes", "8", "--base-port"])
-        .arg(free_base_port().to_string())
-        .arg("--dir")
-        .arg(&directory)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("the program starts");
-    let output = BufReader::new(process.stdout.take().expect("piped"));
-    let _up = Up(process);
-    let mut lines = output.lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains("Ctrl-C stops")), "it serves");
-    let export = scratch.path().join("export.jsonl");
-    let client = || {
-        let mut command = quoit("000");
-        command.arg("--client").arg(directory.join("client"));
-        command
-    };
-    done(client().args(["tables", "create", "carts"]));
-    done(client().args(["put", "carts", "alice", "apples"]));
-    done(client().args(["snapshot", "create", "first"]));
-    done(client().args(["export", "--table", "carts", "--output"]).arg(&export));
-    let snapshot = all_in(&directory).into_iter().any(|path| path.ends_with("snapshots/first"));
-    assert!(snapshot, "{:?}", all_in(&directory));
-    for path in all_in(&directory).into_iter().chain([export]) {
+    let up = cluster().nodes(1).through(&["sh", "-c", WITH_UMASK, "000"]).start();
+    let export = up.path("export.jsonl");
+    up.run(&["tables", "create", "carts"]);
+    up.run(&["put", "carts", "alice", "apples"]);
+    up.run(&["snapshot", "create", "first"]);
+    succeeds(up.command(&["export", "--table", "carts", "--output"]).arg(&export));
+    let snapshot = all_in(&up.directory).into_iter().any(|path| path.ends_with("snapshots/first"));
+    assert!(snapshot, "{:?}", all_in(&up.directory));
+    for path in all_in(&up.directory).into_iter().chain([export]) {
         let found = mode(&path);
         assert_eq!(found & 0o077, 0, "{} has {found:o}", path.display());
     }

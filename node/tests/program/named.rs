@@ -4,35 +4,33 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use quoit_client::{Client, ClientBuilder, Level, NameResolver};
-use quoit_node::up::{HTTP_PORT_OFFSET, fetch};
+use quoit_node::up::HTTP_PORT_OFFSET;
+use quoit_sandbox::{LIMIT, Ports, Process, describe, http_get, succeeds, until, wanted};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::cluster::{LIMIT, PROGRAM, describe};
-use crate::ports::free_base_port;
+use crate::PROGRAM;
 
 /// The nodes. `q-2` has the certificate of an outside issuer, without an id. The others issue their own.
 const NAMES: [&str; 4] = ["q-0", "q-1", "q-2", "q-3"];
 
 struct Hosts {
-    directory: tempfile::TempDir,
     runtime: Runtime,
-    /// The port of each node, by its index.
-    ports: Arc<Mutex<Vec<u16>>>,
-    running: BTreeMap<usize, Child>,
+    ports: Arc<Mutex<Ports>>,
+    running: BTreeMap<usize, Process>,
+    directory: tempfile::TempDir,
 }
 
 impl Hosts {
     fn new() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let runtime = Runtime::new().expect("a runtime");
-        let hosts = Self { directory, runtime, ports: Arc::default(), running: BTreeMap::new() };
-        hosts.renumber();
+        let ports = Arc::new(Mutex::new(Ports::claim()));
+        let hosts = Self { runtime, ports, running: BTreeMap::new(), directory };
         hosts.run("ca secret secret");
         hosts.run("ca secret backup-key");
         hosts.run("ca issue --node-name q-2 --out issued");
@@ -42,12 +40,11 @@ impl Hosts {
 
     /// Gives all nodes other addresses, from their next starts on.
     fn renumber(&self) {
-        let (first, further) = (free_base_port(), free_base_port());
-        *self.ports.lock().expect("no panic") = vec![first, first + 1, first + 2, further];
+        *self.ports.lock().expect("no panic") = Ports::claim();
     }
 
     fn port(&self, at: usize) -> u16 {
-        self.ports.lock().expect("no panic")[at]
+        self.ports.lock().expect("no panic").base() + at as u16
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -82,16 +79,13 @@ impl Hosts {
     fn start(&mut self, nodes: &[usize]) {
         for &at in nodes {
             let mut command = self.node(at, "serve --stop-on-stdin-close");
-            let command = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-            self.running.insert(at, command.spawn().expect("the program starts"));
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+            self.running.insert(at, Process::spawn(&mut command));
         }
     }
 
     fn kill(&mut self, nodes: &[usize]) {
-        for mut process in nodes.iter().filter_map(|at| self.running.remove(at)) {
-            process.kill().expect("it was started here");
-            process.wait().expect("it was started here");
-        }
+        self.running.retain(|at, _| !nodes.contains(at));
     }
 
     fn wipe(&mut self, nodes: &[usize]) {
@@ -105,9 +99,7 @@ impl Hosts {
 
     #[track_caller]
     fn run(&self, line: &str) -> String {
-        let output = self.output(line);
-        assert!(output.status.success(), "{line}: {}", describe(&output));
-        String::from_utf8(output.stdout).expect("text")
+        succeeds(&mut self.command(line))
     }
 
     /// Runs a command that waits for nodes, and returns its JSON.
@@ -121,9 +113,8 @@ impl Hosts {
     #[track_caller]
     fn wait_for(&self, at: usize, path: &str, text: &str) {
         let address = ([127, 0, 0, 1], self.port(at) + HTTP_PORT_OFFSET).into();
-        until(|| match self.runtime.block_on(fetch(address, path, LIMIT)) {
-            Ok(answer) if answer.body.contains(text) => Ok(()),
-            other => Err(format!("{path} of {} lacks {text:?}: {other:?}", NAMES[at])),
+        until(&format!("{path} of {} has {text:?}", NAMES[at]), || {
+            wanted(http_get(address, path)?, |answer| answer.body.contains(text))
         });
     }
 
@@ -131,8 +122,11 @@ impl Hosts {
     fn client(&self) -> Client {
         let ports = Arc::clone(&self.ports);
         let resolver = NameResolver::new(move |_| {
-            let ports = ports.lock().expect("no panic");
-            Ok(ports.iter().map(|port| SocketAddr::from(([127, 0, 0, 1], *port))).collect())
+            let base = ports.lock().expect("no panic").base();
+            Ok((base..)
+                .take(NAMES.len())
+                .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
+                .collect())
         });
         let builder =
             ClientBuilder::from_directory(self.path("shop")).expect("a client's directory");
@@ -148,26 +142,8 @@ impl Hosts {
             .block_on(client.table("t"))
             .expect("it is known")
             .with_read_level(Level::All);
-        let reading = until(|| self.runtime.block_on(table.get("k")).map_err(|it| it.to_string()));
+        let reading = until("all replicas answer", || self.runtime.block_on(table.get("k")));
         assert!(reading.single().is_some());
-    }
-}
-
-impl Drop for Hosts {
-    fn drop(&mut self) {
-        self.kill(&[0, 1, 2, 3]);
-    }
-}
-
-#[track_caller]
-fn until<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let began = Instant::now();
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(reason) => assert!(began.elapsed() < LIMIT, "{reason}"),
-        }
-        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -209,10 +185,8 @@ fn nodes_with_one_secret_become_a_cluster_move_are_wiped_join_and_leave() {
     let port = hosts.port(0);
     let line =
         format!("get t k --secret-file swapped --cluster-id {id} --contact localhost:{port}");
-    until(|| {
-        Some(hosts.output(&line))
-            .filter(|it| !it.status.success())
-            .map_or(Ok(()), |it| Err(describe(&it)))
+    until("q-0 accepts the second secret", || {
+        wanted(hosts.output(&line), |it| it.status.success())
     });
 
     // The tokens of the cluster follow from its secret too.

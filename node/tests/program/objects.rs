@@ -5,12 +5,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use quoit_sandbox::{Signal, Up, until, wanted};
 use serde_json::json;
 
-use crate::cluster::{LIMIT, Up, signal};
-use crate::ports::free_base_port;
+use crate::cluster;
 
 /// Sizes of files: empty, in the manifest, one chunk, exactly one chunk, and several.
 const FILES: [(&str, usize); 5] = [
@@ -23,8 +22,8 @@ const FILES: [(&str, usize); 5] = [
 
 #[test]
 fn files_are_copied_listed_and_restored_and_their_space_returns() {
-    let scratch = tempfile::tempdir().unwrap();
-    let (top, up) = (scratch.path(), Up::start(&scratch.path().join("data"), free_base_port()));
+    let up = cluster().start();
+    let top = up.scratch();
     for (name, size) in FILES {
         let path = top.join("source").join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -39,17 +38,13 @@ fn files_are_copied_listed_and_restored_and_their_space_returns() {
     commands_for_keys_refuse_a_bucket(&up, top);
 
     // The node that works for the bucket may be the one that dies.
-    signal("-KILL", up.nodes[0].1);
+    up.signal("n1", Signal::KILL);
     up.fails(&["buckets", "delete", "photos"], 1, "not empty");
     assert_eq!(up.json(&["rm", "--recursive", "quoit://photos"])["deleted"], FILES.len() + 4);
-    let began = Instant::now();
-    while up.json(&["buckets"])["buckets"][0]["bytes_estimate"]
-        .as_u64()
-        .is_none_or(|bytes| bytes > 10_000)
-    {
-        assert!(began.elapsed() < LIMIT, "the chunks stay: {}", up.json(&["buckets"]));
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    until("the chunks are gone", || {
+        let bytes = up.json(&["buckets"])["buckets"][0]["bytes_estimate"].as_u64();
+        wanted(bytes, |bytes| bytes.is_some_and(|it| it <= 10_000))
+    });
     a_snapshot_brings_deleted_objects_back(&up, top);
     up.run(&["rm", "-r", "quoit://photos/"]);
     up.run(&["buckets", "delete", "photos"]);

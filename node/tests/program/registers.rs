@@ -2,13 +2,13 @@
 
 use std::fs::File;
 use std::process::Stdio;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quoit_ring::{HybridTime, WallTime};
+use quoit_sandbox::{Up, describe, until};
 use serde_json::{Value, json};
 
-use crate::cluster::{LIMIT, Up, describe, signal};
-use crate::ports::free_base_port;
+use crate::{cluster, shared_cluster};
 
 /// Runs a command whose condition is false, and returns what it prints with `--json`.
 #[track_caller]
@@ -30,10 +30,9 @@ fn now() -> HybridTime {
 
 #[test]
 fn a_condition_is_exact_and_a_false_one_shows_what_the_key_holds() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = shared_cluster();
     up.run(&["tables", "create", "locks", "--policy", "register"]);
-    up.run(&["tables", "create", "plain"]);
+    up.run(&["tables", "create", "no-locks"]);
 
     let first = up.json(&["put", "locks", "door", "ann", "--if-absent"]);
     assert_eq!(first["done"], true);
@@ -55,17 +54,15 @@ fn a_condition_is_exact_and_a_false_one_shows_what_the_key_holds() {
     let free = refused(&up, &["delete", "locks", "door", "--if-value", "cat"]);
     assert_eq!((&free["done"], free.get("value")), (&false.into(), None));
 
-    up.fails(&["put", "plain", "door", "ann", "--if-value", "ben"], 2, "register");
-    up.fails(&["add", "plain", "visits"], 2, "register");
+    up.fails(&["put", "no-locks", "door", "ann", "--if-value", "ben"], 2, "register");
+    up.fails(&["add", "no-locks", "visits"], 2, "register");
     up.fails(&["tables", "create", "other", "--policy", "register", "--sloppy"], 2, "majority");
     up.fails(&["tables", "alter", "locks", "--r", "one"], 2, "majority");
-    up.stop();
 }
 
 #[test]
 fn each_addition_counts_once_also_if_it_is_repeated() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = shared_cluster();
     up.run(&["tables", "create", "counters", "--policy", "register"]);
 
     assert_eq!(up.run(&["add", "counters", "visits"]), "1\n");
@@ -100,47 +97,38 @@ fn each_addition_counts_once_also_if_it_is_repeated() {
     let repeated = ["add", "counters", "rooms", "--repeats", &old, "--timeout-ms", "2000"];
     up.fails(&repeated, 4, "read the key before you write again");
     assert_eq!(up.run(&["get", "counters", "rooms"]).trim(), "8");
-    up.stop();
 }
 
 #[test]
 fn a_condition_without_a_majority_is_certainly_not_done() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "locks", "--policy", "register"]);
     up.run(&["put", "locks", "door", "ann"]);
-    for (_, process) in &up.nodes[1..] {
-        signal("-KILL", *process);
-    }
+    up.kill("n2");
+    up.kill("n3");
     up.wait_for_states(&["serving", "down", "down"]);
-    let began = Instant::now();
-    loop {
+    until("the change is certainly not done", || {
         let change = ["put", "locks", "door", "ben", "--if-value", "ann"];
         let output = up.command(&change).output().expect("the program runs");
-        match output.status.code() {
-            Some(3) => break,
-            // The node still waits for the others.
-            Some(4) => assert!(began.elapsed() < LIMIT, "{}", describe(&output)),
-            _ => panic!("{}", describe(&output)),
-        }
-    }
+        // With 4, the node still waits for the others.
+        assert!(matches!(output.status.code(), Some(3 | 4)), "{}", describe(&output));
+        output.status.code() == Some(3)
+    });
 }
 
 #[test]
 fn an_exported_register_table_is_restored_into_another() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
-    for table in ["seats", "copy"] {
+    let up = shared_cluster();
+    for table in ["seats", "seats-copy"] {
         up.run(&["tables", "create", table, "--policy", "register"]);
     }
     up.run(&["put", "seats", "1a", "ann", "--ttl", "1h"]);
     up.run(&["put", "seats", "1b", "ben"]);
-    let file = scratch.path().join("seats.jsonl");
+    let file = up.path("seats.jsonl");
     let file = file.to_str().expect("it has a plain name");
     up.run(&["export", "seats", "--format", "jsonl", "--output", file]);
-    up.run(&["import", file, "--table", "copy", "--restore"]);
+    up.run(&["import", file, "--table", "seats-copy", "--restore"]);
     let expiry = |table| up.json(&["get", table, "1a"])["siblings"][0]["expires_ms"].take();
-    assert!(expiry("copy").is_u64() && expiry("copy") == expiry("seats"));
-    assert_eq!(up.json(&["get", "copy", "1b"])["value"], json!("ben"));
-    up.stop();
+    assert!(expiry("seats-copy").is_u64() && expiry("seats-copy") == expiry("seats"));
+    assert_eq!(up.json(&["get", "seats-copy", "1b"])["value"], json!("ben"));
 }

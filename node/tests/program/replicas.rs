@@ -1,12 +1,10 @@
 //! An operator changes the N of a table.
 
-use crate::cluster::Up;
-use crate::ports::free_base_port;
+use crate::cluster;
 
 #[test]
 fn a_table_gets_further_replicas_that_have_its_keys() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     up.run(&["tables", "create", "carts", "--n", "2"]);
     up.run(&["tables", "create", "notes", "--sloppy"]);
     for cart in 0..20 {

@@ -7,30 +7,25 @@ mod snapshots;
 use std::io::Write;
 use std::process::Stdio;
 
+use quoit_sandbox::{Signal, Up, describe, until_async};
 use serde_json::{Value, json};
 
-use crate::cluster::{Up, describe};
-use crate::ports::free_base_port;
+use crate::cluster;
 
 /// A time in the year 2286, in seconds since 1970.
 const LATE: u64 = 9_999_999_999;
 
 #[test]
 fn all_commands_take_and_show_items() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
     // Without an endpoint, the commands must correct the expiry of items themselves.
-    let up = Up::start_with(
-        &scratch.path().join("data"),
-        free_base_port(),
-        &[("QUOIT_HTTP_DATA", "false")],
-    );
+    let up = cluster().env("QUOIT_HTTP_DATA", "false").start();
     check_tables(&up);
     check_keys_and_items(&up);
     check_edits(&up);
     check_expiry(&up);
-    files::check_round_trips(&up, scratch.path());
-    files::check_export_of_aws(&up, scratch.path());
-    snapshots::check_restore(&up, scratch.path());
+    files::check_round_trips(&up, up.scratch());
+    files::check_export_of_aws(&up, up.scratch());
+    snapshots::check_restore(&up, up.scratch());
     rules::check_lifecycle(&up);
     rules::check_passes_beside_a_paused_node(&up);
     rules::check_that_a_stuck_pass_delays_no_other(&up);

@@ -6,122 +6,68 @@ mod signed;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use quoit_client::{ClientBuilder, ReadError, WriteError, blocking, with_sources};
+use quoit_sandbox::{LIMIT, Process, Signal, Up, fails, succeeds, until, wanted};
 
-use crate::ports::free_base_port;
+use crate::cluster;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
-/// How long a test waits for something before it fails.
-const LIMIT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A cluster of three nodes whose commands name their client. Nodes have the numbers of their ids here.
+struct Cluster(Up);
 
-/// A cluster of three nodes. It is stopped when this is dropped.
-struct Cluster {
-    scratch: tempfile::TempDir,
-    process: Child,
-    nodes: Vec<String>,
-    base_port: u16,
-    /// Number of reloads of each node.
-    reloads: [usize; 3],
+impl Deref for Cluster {
+    type Target = Up;
+
+    fn deref(&self) -> &Up {
+        &self.0
+    }
 }
 
 impl Cluster {
-    fn start() -> Self {
-        Self::start_with(&[])
-    }
-
-    /// `arguments` are further ones for `quoit up`.
-    fn start_with(arguments: &[&str]) -> Self {
-        let scratch = tempfile::tempdir().expect("a temporary directory");
-        let base_port = free_base_port();
-        let mut process = Command::new(PROGRAM)
-            .args(["up", "--vnodes", "16", "--base-port", &base_port.to_string(), "--dir"])
-            .arg(scratch.path().join("data"))
-            .args(arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the program starts");
-        let output = BufReader::new(process.stdout.take().expect("piped"));
-        let mut lines = output.lines().map_while(Result::ok);
-        let line = lines.find(|line| line.contains(" is process ")).expect("it serves");
-        let nodes = line
-            .split(", ")
-            .map(|part| part.split_once(" is process ").expect("as printed").1.trim().to_owned());
-        let nodes: Vec<_> = nodes.collect();
-        assert!(lines.any(|line| line.contains("Ctrl-C stops")), "it goes on");
-        Self { scratch, process, nodes, base_port, reloads: [0; 3] }
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.scratch.path().join(name)
-    }
-
     fn node(&self, number: usize) -> PathBuf {
         self.path(&format!("data/n{number}"))
     }
 
-    /// Adds lines to every node's configuration.
-    fn configure(&self, lines: &str) {
-        for number in 1..=3 {
-            let path = self.node(number).join("quoit.toml");
-            let text = fs::read_to_string(&path).expect("up made it");
-            fs::write(&path, format!("{text}\n{lines}")).expect("ours");
-        }
-    }
-
     /// Reloads all nodes, one after the other.
-    fn reload(&mut self) {
+    fn reload(&self) {
         (1..=3).for_each(|number| self.reload_node(number));
     }
 
-    fn reload_node(&mut self, number: usize) {
-        self.reloads[number - 1] += 1;
-        let status = Command::new("kill").args(["-HUP", &self.nodes[number - 1]]).status();
-        assert!(status.expect("kill is there").success());
-        let log = self.node(number).join("log.txt");
-        let text = || fs::read_to_string(&log).expect("the node's log");
-        let count = || text().matches("INFO quoit_node::reload: reloaded").count();
-        until(|| count() == self.reloads[number - 1], &text);
+    fn reload_node(&self, number: usize) {
+        let log = || fs::read_to_string(self.node(number).join("log.txt")).expect("the node's log");
+        let count = |log: &str| log.matches("INFO quoit_node::reload: reloaded").count();
+        let before = count(&log());
+        self.signal(&format!("n{number}"), Signal::HUP);
+        until("the node has reloaded", || wanted(log(), |log| count(log) > before));
     }
 
-    /// Runs a command with the credentials in the directory `client`.
-    fn quoit(&self, client: &str, words: &str) -> Output {
-        Command::new(PROGRAM)
-            .arg("--client")
-            .arg(self.path(client))
-            .args(words.split_whitespace())
-            .stdin(Stdio::null())
-            .output()
-            .expect("the program runs")
+    /// A command with the credentials in the directory `client`.
+    fn command_of(&self, client: &str, words: &str) -> Command {
+        let mut command = self.quoit();
+        command.arg("--client").arg(self.path(client)).args(words.split_whitespace());
+        command
     }
 
     #[track_caller]
     fn does(&self, client: &str, words: &str) -> String {
-        let output = self.quoit(client, words);
-        assert!(output.status.success(), "{words}: {output:?}");
-        String::from_utf8(output.stdout).expect("text")
+        succeeds(&mut self.command_of(client, words))
     }
 
+    /// Checks the exit code of a command, and its standard error.
     #[track_caller]
     fn fails(&self, client: &str, words: &str, code: i32, because: &str) {
-        let output = self.quoit(client, words);
-        let text = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{words}: {text}");
-        assert!(text.contains(because), "{words} should say {because:?}: {text}");
+        fails(self.command_of(client, words).stdout(Stdio::null()), code, because);
     }
 
     /// Issues a certificate for a client, and writes the client's directory.
     fn issue(&self, authority: &str, words: &str, out: &str) {
         let points: String = (0..3)
-            .map(|at| format!(" --contact-point 127.0.0.1:{}", self.base_port + at))
+            .map(|at| format!(" --contact-point 127.0.0.1:{}", self.base_port() + at))
             .collect();
         let (authority, out) = (self.path(authority), self.path(out));
         let (authority, out) = (authority.display(), out.display());
@@ -143,7 +89,7 @@ impl Cluster {
         body: &str,
     ) -> (u16, String) {
         let mut stream =
-            TcpStream::connect(("127.0.0.1", self.base_port + 99 + node)).expect("it listens");
+            TcpStream::connect(("127.0.0.1", self.base_port() + 99 + node)).expect("it listens");
         let length = body.len();
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
@@ -162,25 +108,9 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        let _ = Command::new("kill").args(["-INT", &self.process.id().to_string()]).status();
-        let _ = self.process.wait();
-    }
-}
-
-#[track_caller]
-fn until(holds: impl Fn() -> bool, tell: &dyn Fn() -> String) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < LIMIT, "never: {}", tell());
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
 #[test]
 fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     for words in ["tables create carts", "tables create salaries", "put carts one apple"] {
         cluster.does("data/client", words);
     }
@@ -221,15 +151,10 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
         "a-token-for-the-shop shop\na-token-for-reports reports role=read-only table=carts\n",
     )
     .expect("ours");
-    let tokens = cluster.path("tokens");
-    for number in 1..=3 {
-        let path = cluster.node(number).join("quoit.toml");
-        let text = fs::read_to_string(&path).expect("up made it");
-        let line = format!("data = true\ntoken_file = {tokens:?}\n");
-        fs::write(&path, text.replace("data = true\n", &line)).expect("ours");
-    }
+    cluster.configure("[http]", "token_file = '../../tokens'");
     cluster.configure(
-        "[access]\ndefault_role = \"none\"\n\
+        "[access]",
+        "default_role = \"none\"\n\
          [[access.clients]]\nname = \"shop\"\nrole = \"read-write\"\ntables = [\"carts\"]\n",
     );
     cluster.reload();
@@ -256,24 +181,14 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
     );
     cluster.does("data/client", &words);
     let list = cluster.path("data/revoked.pem");
-    for number in 1..=3 {
-        let path = cluster.node(number).join("quoit.toml");
-        let text = fs::read_to_string(&path).expect("up made it");
-        fs::write(&path, text.replace("[tls]\n", &format!("[tls]\nrevoked = {list:?}\n")))
-            .expect("ours");
-    }
+    cluster.configure("[tls]", "revoked = '../revoked.pem'");
     cluster.reload();
-    let last = std::cell::RefCell::new(None);
-    until(
-        || {
-            let answer = carts.get("two");
-            let is_over =
-                matches!(answer, Err(ReadError::Unreachable { .. } | ReadError::Timeout { .. }));
-            last.replace(Some(answer));
-            is_over
-        },
-        &|| format!("{:?}", last.borrow()),
-    );
+    until("the connection ends", || {
+        wanted(carts.get("two"), |it| {
+            matches!(it, Err(ReadError::Unreachable { .. } | ReadError::Timeout { .. }))
+        })
+        .map(drop)
+    });
     cluster.fails("shop", "get carts one", 3, "certificate: Revoked");
     cluster.does("data/client", "get carts one");
 
@@ -305,7 +220,7 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
     cluster.issue("data", "careful --role read-only", "careful");
     let path = cluster.path("careful/client.toml");
     let text = fs::read_to_string(&path).expect("issued");
-    let only_second = format!("contact_points = [\"127.0.0.1:{}\"]", cluster.base_port + 1);
+    let only_second = format!("contact_points = [\"127.0.0.1:{}\"]", cluster.base_port() + 1);
     let lines = text.lines().map(|line| match line.starts_with("contact_points") {
         true => only_second.as_str(),
         false => line,
@@ -369,7 +284,7 @@ impl Load {
     /// Waits until a new client has made all its requests in the current state of the cluster.
     fn go_on(&self) {
         let goal = self.rounds.load(Ordering::Relaxed) + 2;
-        until(|| self.rounds.load(Ordering::Relaxed) >= goal, &|| "the load stands still".into());
+        until("the load goes on", || self.rounds.load(Ordering::Relaxed) >= goal);
     }
 
     fn end(mut self) -> (u64, Vec<String>) {
@@ -395,125 +310,95 @@ fn round(directory: &Path) -> Result<(), String> {
 
 #[test]
 fn a_node_can_require_a_token_before_the_cluster_has_one() {
-    let mut cluster = Cluster::start();
-    let path = cluster.node(1).join("quoit.toml");
-    let text = fs::read_to_string(&path).expect("up made it");
-    fs::write(&path, text.replace("data = true\n", "data = true\nrequire_token = true\n"))
-        .expect("ours");
+    let cluster = Cluster(cluster().start());
+    cluster.configure_node("n1", "[http]", "require_token = true");
     cluster.reload_node(1);
     assert_eq!([1, 2].map(|node| cluster.http_of(node, "GET", "/v1/tables", "", "").0), [401, 200]);
 }
 
 #[test]
 fn a_refused_reload_shows_in_the_status_until_one_succeeds() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     let path = cluster.node(2).join("quoit.toml");
     let good = fs::read_to_string(&path).expect("up made it");
     fs::write(&path, good.replace("[tls]\n", "[tls]\nrevokd = 1\n")).expect("ours");
-    let told = Command::new("kill").args(["-HUP", &cluster.nodes[1]]).status();
-    assert!(told.expect("kill is there").success());
+    cluster.signal("n2", Signal::HUP);
     let status = || cluster.does("data/client", "status");
-    until(|| status().contains("n2: the last reload was refused"), &status);
+    until("the status shows the reload", || {
+        wanted(status(), |it| it.contains("n2: the last reload was refused"))
+    });
     let text = status();
     assert!(text.contains("unknown setting tls.revokd") && !text.contains("degraded"), "{text}");
     fs::write(&path, good).expect("ours");
     cluster.reload_node(2);
     let status = || cluster.does("data/client", "status");
-    until(|| status().starts_with("no problems"), &status);
+    until("the status shows the reload", || wanted(status(), |it| it.starts_with("no problems")));
 }
 
 #[test]
 fn status_names_a_revoked_certificate_if_only_some_nodes_refuse_it() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     cluster.issue("data", "audit --role read-only", "reader");
     let (data, certificate) = (cluster.path("data"), cluster.path("reader/client.pem"));
     let words = format!("ca revoke --file-only --dir {} {}", data.display(), certificate.display());
     cluster.does("data/client", &words);
     // The other two nodes have no list of revoked certificates yet.
-    let config = cluster.node(1).join("quoit.toml");
-    let text = fs::read_to_string(&config).expect("up made it");
-    let revoked = format!("[tls]\nrevoked = {:?}\n", data.join("revoked.pem"));
-    fs::write(&config, text.replace("[tls]\n", &revoked)).expect("ours");
+    cluster.configure_node("n1", "[tls]", "revoked = '../revoked.pem'");
     cluster.reload_node(1);
     let text = cluster.does("reader", "status");
     assert!(text.contains("n1 refuses the certificate of this client"), "{text}");
     assert!(text.contains("certificate: Revoked") && text.contains("ca issue"), "{text}");
     assert!(!text.contains("UDP") && !text.contains("n1 is down"), "{text}");
-    let status = cluster.quoit("data/client", "status");
+    let status = cluster.command(&["status"]).output().expect("the program runs");
     let text = String::from_utf8_lossy(&status.stdout);
     assert!(text.contains("differ in their revoked certificates (n1 | n2 and n3)"), "{text}");
 }
 
 #[test]
 fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     cluster.issue("data", "shop --role read-write", "shop");
     let (data, certificate) = (cluster.path("data"), cluster.path("shop/client.pem"));
     let words = format!("ca revoke --file-only --dir {} {}", data.display(), certificate.display());
     cluster.does("data/client", &words);
-    let add_list = |config: PathBuf| {
-        let text = fs::read_to_string(&config).expect("it was made");
-        let revoked = format!("[tls]\nrevoked = {:?}\n", data.join("revoked.pem"));
-        fs::write(&config, text.replace("[tls]\n", &revoked)).expect("ours");
-    };
-    let role = "[[access.clients]]\nname = \"reports\"\nrole = \"read-only\"\n";
-    (1..=3).for_each(|number| add_list(cluster.node(number).join("quoit.toml")));
-    cluster.configure(role);
+    let role = "name = 'reports'\nrole = 'read-only'";
+    cluster.configure("[tls]", "revoked = '../revoked.pem'").configure("[[access.clients]]", role);
     cluster.reload();
 
-    let (place, port) = (cluster.path("n4"), cluster.base_port + 3);
+    let (place, port) = (cluster.node(4), cluster.base_port() + 3);
     let (dir, out) = (data.display(), place.display());
     let words =
         format!("ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {dir} --out {out}");
     cluster.does("data/client", &words);
-    let config = place.join("quoit.toml");
-    let serve = || {
-        let mut command = Command::new(PROGRAM);
-        command.args(["serve", "--config"]).arg(&config).stdin(Stdio::null());
-        command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the program starts")
-    };
     let is_staged = || cluster.does("data/client", "plan").contains("n4 joins");
     // Returns what the node has written if it ends by itself, and `None` if it stages its join.
     let try_to_join = || {
-        let mut node = serve();
-        let began = Instant::now();
-        while node.try_wait().expect("a child").is_none() {
-            if is_staged() || began.elapsed() > LIMIT {
-                node.kill().expect("a child");
-                node.wait().expect("a child");
-                return None;
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        let output = node.wait_with_output().expect("a child");
-        Some(String::from_utf8_lossy(&output.stderr).into_owned())
+        let mut node = cluster.serve("n4");
+        until("n4 ends or stages its join", || node.has_ended() || is_staged());
+        node.has_ended().then(|| fs::read_to_string(place.join("log.txt")).expect("its log"))
     };
     let text = try_to_join().expect("it lacks both");
     assert!(text.contains("other roles ([access]) and revoked certificates"), "{text}");
-    fs::write(&config, fs::read_to_string(&config).expect("invite made it") + role).expect("ours");
+    cluster.configure_node("n4", "[[access.clients]]", role);
     let text = try_to_join().expect("it lacks the list");
     assert!(text.contains("other revoked certificates ([tls] revoked) than n3"), "{text}");
-    add_list(config.clone());
+    cluster.configure_node("n4", "[tls]", "revoked = '../revoked.pem'");
     assert_eq!(try_to_join(), None);
     assert!(is_staged());
 
     // One member gets a further rule between the staging and the plan.
-    let path = cluster.node(2).join("quoit.toml");
-    fs::write(
-        &path,
-        fs::read_to_string(&path).expect("up made it") + &role.replace("reports", "audit"),
-    )
-    .expect("ours");
-    cluster.does("data/client", &format!("reload --config {}", path.display()));
+    let further = role.replace("reports", "audit");
+    cluster.edit_config("n2", |text| format!("{text}[[access.clients]]\n{further}\n"));
+    cluster.does("data/client", &format!("reload --config {}", cluster.config("n2").display()));
     cluster.does("data/client", "apply --yes");
-    until(|| !is_staged(), &|| "the plan has begun".into());
+    until("the plan has begun", || !is_staged());
     let text = try_to_join().expect("it lacks the new rule");
     assert!(text.contains("other roles ([access]) than n2"), "{text}");
 }
 
 #[test]
 fn an_authority_is_replaced_without_failed_requests() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     cluster.does("data/client", "tables create carts");
     // Copy a client's directory, whose certificate will not be renewed.
     fs::create_dir(cluster.path("left")).expect("ours");

@@ -4,14 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quoit_client::{ClientBuilder, Context, blocking};
+use quoit_client::{Context, blocking};
 use quoit_protocol::members::MembersChange;
 use quoit_ring::ShardCount;
+use quoit_sandbox::{Up, describe, until};
 
-use crate::backup::{carry, client, fill, held};
-use crate::cluster::{Up, describe, serve, signal};
-use crate::disks::until;
-use crate::ports::free_base_port;
+use crate::backup::{carry, fill, held};
+use crate::cluster;
 
 /// The number of shards that each member runs.
 fn counts(up: &Up) -> Vec<u64> {
@@ -33,7 +32,7 @@ fn write_on(
 }
 
 /// Sets a flag when it is dropped, so that a failed test ends its threads.
-struct Stopper<'a>(&'a AtomicBool);
+pub(super) struct Stopper<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for Stopper<'_> {
     fn drop(&mut self) {
@@ -42,10 +41,10 @@ impl Drop for Stopper<'_> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
-    let client = client(&up);
+    let up = cluster().start();
+    let client = up.client();
     fill(&up, &client);
     let tables = ["latest", "register"];
     for policy in tables {
@@ -59,7 +58,7 @@ fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
         let wanted = done.load(Ordering::Relaxed) + 100;
         until("writes succeed", || done.load(Ordering::Relaxed) >= wanted);
     };
-    let (written, mut restarted) = std::thread::scope(|scope| {
+    let (written, restarted) = std::thread::scope(|scope| {
         let stopper = Stopper(&stop);
         let (client, flags) = (&client, (&stop, &done));
         let writers = tables.map(|table| scope.spawn(move || write_on(client, table, flags)));
@@ -72,14 +71,12 @@ fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
         let mut command = up.command(&["shards", "4", "--yes"]);
         let split = scope.spawn(move || command.output().expect("the program runs"));
         let data = up.directory.join("n3/data");
-        while !split.is_finished()
-            && !["shards-4.new", "shards-4"].iter().any(|it| data.join(it).exists())
-        {
-            std::thread::yield_now();
-        }
-        signal("-KILL", up.nodes[2].1);
-        up.wait_for("n3 died");
-        let restarted = serve(&up.directory.join("n3/quoit.toml"));
+        until("n3 begins to split", || {
+            split.is_finished()
+                || ["shards-4.new", "shards-4"].iter().any(|it| data.join(it).exists())
+        });
+        up.kill("n3");
+        let restarted = up.serve("n3");
         let output = split.join().expect("the split ends");
         assert!(output.status.success(), "{}", describe(&output));
         go_on();
@@ -98,55 +95,54 @@ fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
     let requests = up.json(&["shards"])["requests"].clone();
     let requests: Vec<u64> = serde_json::from_value(requests).expect("numbers");
     assert!(requests.len() == 4 && !requests.contains(&0), "{requests:?}");
-    drop(restarted.stdin.take());
-    assert!(restarted.wait().expect("ours").success());
+    restarted.stop();
     up.stop();
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (directory, base_port) = (scratch.path().join("data"), free_base_port());
-    let up = Up::start(&directory, base_port);
+    let launcher = cluster();
+    let directory = &launcher.directory;
+    let up = launcher.start();
     up.run(&["shards", "2", "--yes"]);
     up.wait_for_states(&["serving"; 3]);
     let before = {
-        let client = client(&up);
+        let client = up.client();
         fill(&up, &client);
         (held(&client, "names"), held(&client, "carts"))
     };
     up.stop();
 
     // Without its identity, the directory is not taken for a new one.
-    let (data, aside) = (directory.join("n2/data"), scratch.path());
+    let (data, aside) = (directory.join("n2/data"), launcher.scratch());
     let rename = |from: &Path, to: &Path| {
         for name in ["identity.a", "identity.b"] {
             fs::rename(from.join(name), to.join(name)).expect("ours");
         }
     };
     rename(&data, aside);
-    let mut refused = serve(&directory.join("n2/quoit.toml"));
-    until("the node refuses its directory", || refused.try_wait().expect("ours").is_some());
-    assert!(!refused.wait().expect("ours").success());
+    let mut refused = launcher.serve("n2");
+    assert_ne!(refused.exit_code(), Some(0), "the node refuses its directory");
     rename(aside, &data);
 
     // One node loses a shard, and a fourth one joins with the cluster's number of shards.
     fs::remove_dir_all(directory.join("n1/data/shards-2/1")).expect("ours");
-    let up = Up::start(&directory, base_port);
+    let up = launcher.start();
     up.wait_for_states(&["serving"; 3]);
     up.stop();
-    let up = Up::start_sized(&directory, base_port, 4, &[]);
+    let up = launcher.nodes(4).start();
     up.wait_for_states(&["serving"; 4]);
     assert_eq!(counts(&up), [2, 2, 2, 2]);
     up.run(&["repair", "run"]);
     up.run(&["snapshot", "create", "all"]);
-    let folders = carry(&up, "all", &scratch.path().join("backup"));
+    let folders = carry(&up, "all", &launcher.path("backup"));
     up.stop();
 
-    let other = Up::start_sized(&scratch.path().join("other"), free_base_port(), 1, &[]);
+    let other = cluster().nodes(1).start();
     let folders = folders.iter().map(String::as_str);
     other.run(&["restore"].into_iter().chain(folders).collect::<Vec<_>>());
-    let client = client(&other);
+    let client = other.client();
     assert!(before == (held(&client, "names"), held(&client, "carts")));
     other.stop();
 }
@@ -154,10 +150,10 @@ fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
 #[test]
 fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards() {
     for shard in ["0", "1"] {
-        let scratch = tempfile::tempdir().expect("a temporary directory");
-        let (directory, base_port) = (scratch.path().join("data"), free_base_port());
+        let launcher = cluster().nodes(1);
+        let directory = &launcher.directory;
         let folder = directory.join("n1/data/shards-2").join(shard);
-        let up = Up::start_sized(&directory, base_port, 1, &[]);
+        let up = launcher.start();
         up.run(&["shards", "2", "--yes"]);
         let before = fs::read(folder.join("record.a")).expect("ours");
         up.run(&["tables", "create", "t"]);
@@ -165,7 +161,7 @@ fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards
         ["record.a", "record.b"]
             .iter()
             .for_each(|it| fs::write(folder.join(it), &before).expect("ours"));
-        let up = Up::start_sized(&directory, base_port, 1, &[]);
+        let up = launcher.start();
         (0..16).for_each(|key| drop(up.run(&["put", "t", &key.to_string(), "v"])));
         up.stop();
     }
@@ -173,13 +169,8 @@ fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards
 
 #[test]
 fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(
-        &scratch.path().join("data"),
-        free_base_port(),
-        1,
-        &[("QUOIT_STORAGE_SEGMENT_MIB", "4")],
-    );
+    let launcher = cluster().nodes(1).env("QUOIT_STORAGE_SEGMENT_MIB", "4");
+    let up = launcher.start();
     up.run(&["tables", "create", "t"]);
     up.run(&["put", "t", "k", "a value from before the split"]);
     let config = up.directory.join("n1/quoit.toml");
@@ -207,8 +198,7 @@ fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
 /// Asks for a split as the command of an earlier release does: without asking the members first.
 #[tokio::main(flavor = "current_thread")]
 async fn refusal_of_unchecked_split(up: &Up) -> String {
-    let builder = ClientBuilder::from_directory(up.client()).expect("ours");
-    let client = builder.connect().await.expect("it runs");
+    let client = up.client_async().await;
     let change = MembersChange::Shards(ShardCount::at_most(2));
     client.change_members(None, change).await.expect_err("it is refused").to_string()
 }

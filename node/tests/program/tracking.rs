@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use quoit_cli::Definitions;
 use quoit_client::feed::{Scope, Start};
@@ -12,23 +11,22 @@ use quoit_client::tracking::{
     FeedOptions, IndexDefinition, IndexField, IndexKind, LaneCount, TrackingChange,
 };
 use quoit_client::{ConflictPolicy, Context, TableOptions};
+use quoit_sandbox::{LIMIT, Up, until, wanted};
 use serde_json::{Value, json};
 
-use crate::backup::{client, held};
-use crate::cluster::{LIMIT, Up};
-use crate::ports::free_base_port;
+use crate::backup::held;
+use crate::cluster;
 
 /// Number of keys whose values fit the index. One more has a field that is too long for it.
 const KEYS: u64 = 20;
 
 #[test]
 fn feeds_and_indexes_are_shown_and_are_kept_by_restores_and_exports() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 1, &[]);
+    let up = cluster().nodes(1).start();
     fill(&up);
     check_status_and_audit(&up);
     check_restore(&up);
-    check_export(&up, scratch.path());
+    check_export(&up, up.scratch());
     up.stop();
 }
 
@@ -38,13 +36,13 @@ fn by_user() -> TrackingChange {
 }
 
 fn track(up: &Up, table: &str, change: TrackingChange) {
-    let client = client(up);
+    let client = up.client();
     client.wait(client.inner().change_tracking(table, [change])).expect("the node is up");
 }
 
 /// Creates `orders` with a feed, and gives it an index after its data.
 fn fill(up: &Up) {
-    let client = client(up);
+    let client = up.client();
     let options = TableOptions {
         replication: 1,
         policy: ConflictPolicy::Register,
@@ -66,30 +64,25 @@ fn fill(up: &Up) {
 
 /// Waits until the index of a table is active and has an entry for each value that fits.
 fn wait_for_index(up: &Up, table: &str) {
-    let began = Instant::now();
-    loop {
-        let client = client(up);
+    until("the index is filled", || {
+        let client = up.client();
         let index =
             client.inner().record().table(table).and_then(|it| it.index("by-user").cloned());
         let index = index.expect("the table has the index");
         let sizes = client.wait(client.inner().table_sizes(LIMIT)).expect("the role allows it");
         let entries = sizes.get(index.id).map(|size| size.live_keys);
-        if (index.phase.to_string().as_str(), entries) == ("active", Some(KEYS)) {
-            return;
-        }
-        assert!(began.elapsed() < LIMIT, "{index:?} has {entries:?} entries");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        wanted((index.phase.to_string(), entries), |it| *it == ("active".to_owned(), Some(KEYS)))
+    });
 }
 
 fn definitions(up: &Up, table: &str) -> Definitions {
-    Definitions::of(client(up).table(table).expect("it is there").inner().definition())
+    Definitions::of(up.client().table(table).expect("it is there").inner().definition())
 }
 
 /// Checks that a table has the values, the feed and the index of `orders`.
 #[track_caller]
 fn check_copy(up: &Up, table: &str) {
-    assert_eq!(held(&client(up), table), held(&client(up), "orders"));
+    assert_eq!(held(&up.client(), table), held(&up.client(), "orders"));
     assert_eq!(definitions(up, table), definitions(up, "orders"));
     let status = up.json(&["status"]);
     let tables = status["tracked_tables"].as_array().expect("a list");
@@ -100,7 +93,7 @@ fn check_copy(up: &Up, table: &str) {
 
 /// Checks that the feed of a copy begins with one event for each key.
 fn check_events(up: &Up, table: &str) {
-    let client = client(up);
+    let client = up.client();
     let table = client.table(table).expect("it is there");
     let read = async {
         let mut watch =
@@ -114,17 +107,14 @@ fn check_events(up: &Up, table: &str) {
 }
 
 fn check_status_and_audit(up: &Up) {
-    let began = Instant::now();
-    loop {
+    until("the lag and the sizes are shown", || {
         let orders = up.json(&["status"])["tracked_tables"][0].take();
         let listed = up.json(&["tables"])["tables"][0].take();
         let sizes = [&orders["feed"]["bytes_estimate"], &listed["tracking_bytes_estimate"]];
-        if orders["lag_ms"].is_u64() && sizes.iter().all(|it| it.as_u64() > Some(5_000)) {
-            break;
-        }
-        assert!(began.elapsed() < LIMIT, "{orders} {listed}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        let are_shown =
+            orders["lag_ms"].is_u64() && sizes.iter().all(|it| it.as_u64() > Some(5_000));
+        wanted((orders, listed), |_| are_shown)
+    });
     assert!(up.run(&["status"]).contains("active  1 active\n"));
     assert_eq!(up.json(&["top"])["nodes"][0]["live_keys"], KEYS + 1);
     up.run(&["snapshot", "create", "s"]);

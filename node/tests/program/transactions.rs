@@ -11,44 +11,34 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quoit_client::transaction::TransactionId;
 use quoit_client::{ClientBuilder, HybridTime, Profile, TableId, WallTime, blocking};
+use quoit_sandbox::LIMIT;
 
-use crate::cluster::{LIMIT, Up};
-use crate::ports::free_base_port;
+use crate::cluster;
 
 #[test]
 fn transactions_take_effect_wholly_and_once_or_are_refused_with_their_reason() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let (data, base_port) = (scratch.path().join("data"), free_base_port());
-    let up = Up::start(&data, base_port);
+    let up = cluster().start();
     up.run(&["tables", "create", "accounts", "--policy", "register"]);
     up.run(&["tables", "create", "users", "--policy", "register"]);
     up.run(&["tables", "create", "stock", "--key", "id:N"]);
     up.run(&["tables", "create", "plain"]);
     up.run(&["tables", "create", "carts", "--policy", "siblings"]);
-    let clerk = scratch.path().join("clerk");
-    let (contact, paths) =
-        (format!("127.0.0.1:{base_port}"), [&data, &clerk].map(|it| it.to_string_lossy()));
-    let issue =
-        ["ca", "issue", "--dir", &paths[0], "--out", &paths[1], "--contact-point", &contact];
-    up.run(
-        &[&issue[..], &["--for-client", "clerk", "--role", "read-write", "--table", "accounts"]]
-            .concat(),
-    );
+    let clerk = up.issue_client("clerk", &["--role", "read-write", "--table", "accounts"]);
 
-    let client = connect(&up.client());
+    let client = connect(&up.client_directory());
     library::all_actions_take_effect_together_or_a_refusal_has_a_reason_for_each(&client);
     library::bad_input_is_refused_before_anything_is_written(&client, &connect(&clerk));
     library::an_id_counts_once_for_the_clients_of_one_name(
         &client,
-        &connect(&up.client()),
+        &connect(&up.client_directory()),
         &connect(&clerk),
     );
     library::items_are_edited_and_checked(&client);
     library::concurrent_transfers_keep_the_total_that_readers_see(&client);
 
-    files::an_export_has_only_committed_values_and_can_be_restored(&up, &client, scratch.path());
+    files::an_export_has_only_committed_values_and_can_be_restored(&up, &client, up.scratch());
 
-    let files = command::Files { up: &up, directory: PathBuf::from(scratch.path()) };
+    let files = command::Files { up: &up, directory: PathBuf::from(up.scratch()) };
     command::results_and_reasons_are_shown_in_the_notation_of_their_tables(&files);
     command::bad_input_has_its_exit_code_and_its_reason(&files, &clerk);
     command::a_named_or_repeated_transaction_counts_once(&files, &client);

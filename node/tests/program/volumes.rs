@@ -8,12 +8,12 @@ mod server;
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
-use std::time::{Duration, Instant};
+
+use quoit_sandbox::{Signal, Up, describe, until};
 
 use self::server::{FLUSH, READ, Server, TRIM, WRITE, WRITE_ZEROES, head};
-use crate::cluster::{LIMIT, PROGRAM, Up, describe, signal};
 use crate::objects::text;
-use crate::ports::free_base_port;
+use crate::{PROGRAM, cluster};
 
 const SIZE: u64 = 20 << 30;
 /// The place that the checks use. It lies in two regions, and in several blocks.
@@ -26,18 +26,17 @@ const ENOSPC: u8 = 28;
 
 #[test]
 fn volumes_keep_their_flushed_writes_and_share_them_with_snapshots_and_clones() {
-    let (scratch, port) = (tempfile::tempdir().unwrap(), free_base_port());
-    let up = Up::start(&scratch.path().join("data"), port);
+    let up = cluster().vnodes(64).start();
     up.run(&["volume", "create", "disk", "--size", "20G", "--max-rate", "100000"]);
     bad_requests_change_nothing(&up);
     protocol::check(&up);
     bad_commands_name_their_cause(&up);
     a_second_server_fences_the_first(&up);
     a_clone_and_its_origin_go_their_own_ways(&up);
-    a_reader_changes_nothing(&up, port);
+    a_reader_changes_nothing(&up);
     a_restore_brings_all_images_back(&up);
     the_nines_follow_the_replicas(&up);
-    signal("-KILL", up.nodes[0].1);
+    up.signal("n1", Signal::KILL);
     a_full_table_refuses_data_but_is_flushed_and_trimmed(&up);
     the_space_returns(&up);
 }
@@ -60,14 +59,6 @@ fn byte_of(up: &Up, name: &str) -> u8 {
     let byte = byte_in(&server);
     assert_eq!(server.stop(), Some(0));
     byte
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < LIMIT, "{what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 fn bad_requests_change_nothing(up: &Up) {
@@ -149,22 +140,8 @@ fn a_clone_and_its_origin_go_their_own_ways(up: &Up) {
     assert_eq!(Server::start(up, "look", &["disk@monday"]).connect().write(AT, &[9; 512]), EPERM);
 }
 
-fn a_reader_changes_nothing(up: &Up, port: u16) {
-    let (authority, reader) = (text(up.directory.clone()), text(up.directory.join("reader")));
-    let issue = [
-        "ca",
-        "issue",
-        "--dir",
-        &authority,
-        "--out",
-        &reader,
-        "--contact-point",
-        &format!("127.0.0.1:{port}"),
-    ];
-    up.run(
-        &[&issue[..], &["--for-client", "reader", "--role", "read-only", "--table", "disk"]]
-            .concat(),
-    );
+fn a_reader_changes_nothing(up: &Up) {
+    let reader = text(up.issue_client("reader", &["--role", "read-only", "--table", "disk"]));
     for (command, code) in [
         ("list", 0),
         ("serve twin --port 0", 5),

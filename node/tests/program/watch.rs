@@ -4,10 +4,10 @@ use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
+use quoit_sandbox::{Signal, Up, describe, signal};
 use serde_json::{Value, json};
 
-use crate::cluster::{PROGRAM, Up, describe, signal};
-use crate::ports::free_base_port;
+use crate::{PROGRAM, cluster};
 
 /// A running `quoit watch --json`, which has its position.
 struct Watching {
@@ -42,9 +42,7 @@ impl Watching {
 
 #[test]
 fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let port = free_base_port();
-    let up = Up::start(&scratch.path().join("data"), port);
+    let up = cluster().start();
     up.run(&["tables", "create", "orders", "--policy", "register"]);
     up.fails(&["watch", "orders"], 2, "--feed on");
     up.fails(
@@ -73,11 +71,11 @@ fn a_watch_prints_each_change_once_through_signals_and_the_kill_of_a_node() {
     assert_eq!(up.json(&["tables"])["tables"][0]["indexes"][0]["phase"], "active");
 
     events_are_lines_with_old_and_new_values(&up);
-    a_watch_continues_after_ctrl_c_and_after_a_kill(&up, scratch.path());
-    a_revoked_role_gets_no_further_event(&up, scratch.path(), port);
+    a_watch_continues_after_ctrl_c_and_after_a_kill(&up, up.scratch());
+    a_revoked_role_gets_no_further_event(&up);
 
     let mut watching = Watching::start(&up, &[]);
-    signal("-KILL", up.nodes[0].1);
+    up.signal("n1", Signal::KILL);
     let mut values: Vec<String> = (0..8).map(|number| format!("k{number}")).collect();
     values.iter().for_each(|key| {
         drop(up.run(&["put", "orders", key, key, "--if-absent", "--timeout-ms", "60000"]))
@@ -121,7 +119,7 @@ fn a_watch_continues_after_ctrl_c_and_after_a_kill(up: &Up, scratch: &Path) {
     let mut watching = Watching::start(up, &["--partition", "ben"]);
     up.run(&["put", "orders", "ben", "1"]);
     assert_eq!(watching.value(), "1");
-    signal("-TERM", watching.process.id());
+    signal(Signal::TERM, watching.process.id());
     let ended = watching.end();
     assert_eq!(ended.status.code(), Some(143), "{}", describe(&ended));
     let note = String::from_utf8(ended.stderr).expect("text");
@@ -143,21 +141,8 @@ fn a_watch_continues_after_ctrl_c_and_after_a_kill(up: &Up, scratch: &Path) {
     assert!(next.ends_with("-> \"3\"\n") || next.ends_with("-> \"4\"\n"), "{next}");
 }
 
-fn a_revoked_role_gets_no_further_event(up: &Up, scratch: &Path, port: u16) {
-    let shop = scratch.join("shop");
-    let mut issue = Command::new(PROGRAM);
-    issue.args(["ca", "issue", "--for-client", "shop", "--role", "read-only"]);
-    issue.args(["--contact-point", &format!("127.0.0.1:{port}"), "--dir"]);
-    assert!(
-        issue
-            .arg(&up.directory)
-            .arg("--out")
-            .arg(&shop)
-            .output()
-            .expect("it runs")
-            .status
-            .success()
-    );
+fn a_revoked_role_gets_no_further_event(up: &Up) {
+    let shop = up.issue_client("shop", &["--role", "read-only"]);
     let mut command = Command::new(PROGRAM);
     command.arg("--client").arg(shop).args(["watch", "orders", "--json", "--partition", "cat"]);
     let mut watching = Watching::of(command);

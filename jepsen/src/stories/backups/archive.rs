@@ -1,17 +1,14 @@
 //! The place of the backups: a bucket in the memory of the suite, which has no faults.
 
-#[path = "../../../../node/tests/program/buckets/server.rs"]
-mod server;
-
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quoit_sandbox::s3::{ACCESS_KEY, Server};
 use serde_json::Value as Json;
 
-use self::server::{ACCESS_KEY, Server};
 use crate::cluster::{Cluster, ClusterError, Program, file};
 use crate::stories::up::Up;
 use crate::stories::{COMMAND_TIMEOUT, STEP_TIMEOUT, wrong};

@@ -6,7 +6,6 @@
 use std::process::Command;
 
 use super::*;
-use crate::cluster::PROGRAM;
 use crate::objects::text;
 
 const RULES: &str = "<LifecycleConfiguration><Rule><ID>week</ID><Status>Enabled</Status><Filter></Filter>\
@@ -15,11 +14,11 @@ const OBJECT_BYTES: usize = 2 << 20;
 
 #[test]
 fn an_obstacle_costs_a_restore_only_what_it_concerns_and_is_named() {
-    let scratch = tempfile::tempdir().unwrap();
     // This host's clock is a day ahead of both clusters.
-    let behind = ("QUOIT_CLOCK_OFFSET_MS", "-86400000");
-    let up = Up::start_sized(&scratch.path().join("old"), free_base_port(), 1, &[behind]);
-    let folder = &snapshot(&up, scratch.path());
+    let behind = || cluster().nodes(1).env("QUOIT_CLOCK_OFFSET_MS", "-86400000");
+    let launcher = behind();
+    let up = launcher.start();
+    let folder = &snapshot(&up, launcher.scratch());
     few_descriptors_are_enough(folder);
     lifecycle_rules_delete_nothing_unnoticed(&up, folder);
     up.run(&["tables", "drop", "web", "--yes"]);
@@ -31,8 +30,7 @@ fn an_obstacle_costs_a_restore_only_what_it_concerns_and_is_named() {
     let files = fs::read_dir(Path::new(folder).join("tables")).unwrap().map(Result::unwrap);
     let chunks = files.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
     fs::remove_file(chunks.path()).unwrap();
-    let limit = ("QUOIT_LIMITS_VALUE_BYTES_MAX", "1200000");
-    let new = Up::start_sized(&scratch.path().join("new"), free_base_port(), 1, &[behind, limit]);
+    let new = behind().env("QUOIT_LIMITS_VALUE_BYTES_MAX", "1200000").start();
     let said = describe(&new.command(&["restore", folder]).output().unwrap());
     for expected in [
         "key \"monday\" of logs is not restored",
@@ -47,7 +45,7 @@ fn an_obstacle_costs_a_restore_only_what_it_concerns_and_is_named() {
 }
 
 fn snapshot(up: &Up, scratch: &Path) -> String {
-    let client = client(up);
+    let client = up.client();
     up.run(&["tables", "create", "names"]);
     up.run(&["put", "names", "short-lived", "x", "--ttl", "1h"]);
     client.table("names").unwrap().put("long", vec![7; 1_300_000], &Context::none()).unwrap();
@@ -74,7 +72,7 @@ fn lifecycle_rules_delete_nothing_unnoticed(up: &Up, folder: &str) {
     up.fails(&["restore", folder, "--table", "logs"], 0, "has lifecycle rules (week) that delete");
     let report = up.json(&["restore", folder, "--table", "logs", "--into", "audit"]);
     assert!(report["warnings"].to_string().contains("(week) are disabled"), "{report}");
-    let client = client(up);
+    let client = up.client();
     for (name, status) in [("logs", "Enabled"), ("audit", "Disabled")] {
         let bucket = client.wait(client.inner().bucket(name)).unwrap();
         assert!(bucket.setting("lifecycle").unwrap().contains(status), "{name}");

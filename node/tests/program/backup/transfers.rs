@@ -1,13 +1,12 @@
 //! Snapshots that are made while transactions move money between two tables.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use quoit_client::{Profile, blocking};
+use quoit_sandbox::{LIMIT, succeeds, until};
 
-use super::{args, carry, client, held};
-use crate::cluster::{LIMIT, Up, describe};
-use crate::ports::free_base_port;
+use super::{args, carry, held};
+use crate::cluster;
 
 const TABLES: [&str; 2] = ["checking", "savings"];
 const WRITERS: u64 = 4;
@@ -35,13 +34,13 @@ fn totals(client: &blocking::Client) -> [i64; 2] {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let up = Up::start_sized(&scratch.path().join("data"), free_base_port(), 4, &[]);
+    let up = cluster().nodes(4).start();
     for table in TABLES {
         up.run(&["tables", "create", table, "--policy", "register"]);
     }
-    let (client, done) = (client(&up), AtomicU64::new(0));
+    let (client, done) = (up.client(), AtomicU64::new(0));
     let mut commands = [
         up.command(&["snapshot", "create", "replicated"]),
         up.command(&["tables", "create", "single", "--policy", "register", "--n", "1"]),
@@ -50,14 +49,9 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     std::thread::scope(|scope| {
         // The writers end with this thread, also if it fails.
         let operator = scope.spawn(|| {
-            let began = std::time::Instant::now();
-            while done.load(Ordering::Relaxed) < 5 * WRITERS {
-                assert!(began.elapsed() < LIMIT, "transfers are made");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            until("transfers are made", || done.load(Ordering::Relaxed) >= 5 * WRITERS);
             for command in &mut commands {
-                let output = command.output().expect("the program runs");
-                assert!(output.status.success(), "{}", describe(&output));
+                succeeds(command);
             }
         });
         std::thread::scope(|scope| {
@@ -68,18 +62,18 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
         });
     });
 
-    let folders = carry(&up, "s", &scratch.path().join("backup"));
+    let folders = carry(&up, "s", &up.path("backup"));
     // Three folders lack keys of the table with one replica, which does not concern the other tables.
     up.fails(&args(&["restore"], &folders[1..]), 2, "table single in");
     let each = TABLES.map(|table| args(&["restore", "--table", table], &folders[1..]));
-    let replicated = carry(&up, "replicated", &scratch.path().join("replicated"));
+    let replicated = carry(&up, "replicated", &up.path("replicated"));
     let (of_all, of_three) = (args(&["restore"], &folders), args(&["restore"], &replicated[1..]));
     for restores in [&[of_all][..], &[of_three], &each] {
         for table in TABLES {
             up.run(&["tables", "drop", table, "--yes"]);
         }
         restores.iter().for_each(|restore| _ = up.run(restore));
-        let [checking, savings] = totals(&super::client(&up));
+        let [checking, savings] = totals(&up.client());
         assert!(savings > 0 && checking == -savings, "{checking} and {savings}");
     }
     let short = args(&["restore", "--table", "savings"], &folders[..2]);

@@ -1,17 +1,14 @@
 //! The passes that apply rules: what fails costs only itself, and a rule that has ended deletes nothing.
 
-use std::time::Duration;
-
 use quoit_client::objects::{Attributes, BucketOptions, Multipart, Put};
 use quoit_client::rules::ExpiryPass;
 use quoit_client::{
-    DefaultTtl, KeyAction, KeyCondition, NodeId, TableAlteration, TableChangeError, WallTime,
+    ClientBuilder, DefaultTtl, KeyAction, KeyCondition, NodeId, TableAlteration, TableChangeError,
+    WallTime, blocking,
 };
 use quoit_s3::lifecycle::{Pass, SETTING};
 
 use super::*;
-use crate::backup::client;
-use crate::cluster::{LIMIT, signal};
 
 /// The nodes' own workers find nothing that is a day old. The passes of the test run at a later time.
 const RULES: &str = "<LifecycleConfiguration><Rule><Filter><Prefix></Prefix></Filter><Status>Enabled</Status>\
@@ -19,7 +16,7 @@ const RULES: &str = "<LifecycleConfiguration><Rule><Filter><Prefix></Prefix></Fi
     </AbortIncompleteMultipartUpload></Rule></LifecycleConfiguration>";
 
 pub(super) fn check_lifecycle(up: &Up) {
-    let blocking = client(up);
+    let blocking = up.client();
     let client = blocking.inner();
     blocking.wait(async {
         let bucket =
@@ -56,7 +53,7 @@ pub(super) fn check_passes_beside_a_paused_node(up: &Up) {
     for id in 0..ITEMS {
         run(up, &format!(r#"put single {id} {{"ends":{{"N":"{LATE}"}}}}"#));
     }
-    let blocking = client(up);
+    let blocking = impatient_client(up);
     let client = blocking.inner();
     blocking.wait(async {
         let table = client.table("single").await.expect("it exists");
@@ -66,12 +63,12 @@ pub(super) fn check_passes_beside_a_paused_node(up: &Up) {
         let mut pass = ExpiryPass::of(&client.table("single").await.expect("it exists"))
             .expect("it is needed");
 
-        signal("-STOP", up.nodes[2].1);
+        up.signal("n3", Signal::STOP);
         let endless = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
         let mut ignore = |_| ();
         let (outcome, altered) =
             tokio::join!(pass.advance(&mut ignore), client.alter_table("plain", endless));
-        signal("-CONT", up.nodes[2].1);
+        up.signal("n3", Signal::CONT);
         assert!(outcome.is_err());
         assert_eq!(altered.err(), Some(TableChangeError::Unconfirmed { node: NodeId(3) }));
         for item in table.export().collect().await.expect("all are up") {
@@ -86,7 +83,7 @@ pub(super) fn check_passes_beside_a_paused_node(up: &Up) {
 pub(super) fn check_that_a_stuck_pass_delays_no_other(up: &Up) {
     run(up, "tables create triple --key id:S");
     run(up, "tables create stuck --key id:S --n 1");
-    let blocking = client(up);
+    let blocking = impatient_client(up);
     let client = blocking.inner();
     blocking.wait(async {
         for name in ["stuck", "triple"] {
@@ -102,15 +99,17 @@ pub(super) fn check_that_a_stuck_pass_delays_no_other(up: &Up) {
                 .and_then(|it| it.schema.as_ref())
                 .is_some_and(|it| it.is_expiry_pending)
         };
-        let end = async {
-            while is_pending() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-                let _ = client.refresh_record().await;
-            }
-        };
-        signal("-STOP", up.nodes[2].1);
-        let ended = tokio::time::timeout(LIMIT, end).await;
-        signal("-CONT", up.nodes[2].1);
-        ended.expect("a majority of the replicas is up");
+        up.signal("n3", Signal::STOP);
+        until_async("the pass ends with a majority of the replicas", async || {
+            client.refresh_record().await.is_ok() && !is_pending()
+        })
+        .await;
+        up.signal("n3", Signal::CONT);
     });
+}
+
+/// A client with the default timeout, which soon gives up on a paused node.
+fn impatient_client(up: &Up) -> blocking::Client {
+    let builder = ClientBuilder::from_directory(up.client_directory()).expect("its directory");
+    blocking::connect(builder).expect("the cluster is up")
 }

@@ -6,10 +6,10 @@ use quoit_client::tracking::{IndexDefinition, IndexField, IndexKind, TrackingCha
 use quoit_client::{SchemaKey, SchemaKeyType, TableSchema};
 
 use super::*;
-use crate::backup::{client, held};
+use crate::backup::held;
 
 fn schema_of(up: &Up, name: &str) -> TableSchema {
-    let client = client(up);
+    let client = up.client();
     client.table(name).expect("it is there").inner().schema().expect("it has one").clone()
 }
 
@@ -24,7 +24,7 @@ fn add_index(up: &Up) {
     let mut schema = schema_of(up, "orders");
     let tracking = vec![TrackingChange::CreateIndex(by_tag())];
     schema.settings = "kept as it is".to_owned();
-    let client = client(up);
+    let client = up.client();
     let id = client.table("orders").expect("it is there").inner().definition().id;
     client
         .wait(client.inner().set_schema_and_tracking(id, schema, tracking))
@@ -51,7 +51,7 @@ fn check_export_of_the_index(up: &Up, scratch: &Path) {
 
 pub(super) fn check_restore(up: &Up, scratch: &Path) {
     add_index(up);
-    let before = held(&client(up), "orders");
+    let before = held(&up.client(), "orders");
     run(up, "snapshot create items");
     let folder = |(id, _): &(String, u32)| {
         up.directory.join(id).join("data/snapshots/items").display().to_string()
@@ -62,7 +62,7 @@ pub(super) fn check_restore(up: &Up, scratch: &Path) {
     ends(up, r#"put orders old {"tag":{"N":"1"}} --sort 1"#, 2, "by-tag");
     run(up, "put orders later {} --sort 1");
     ends(up, &format!("{restore} --table orders --exact"), 0, "1 written, 2 unchanged");
-    assert_eq!(held(&client(up), "orders"), before);
+    assert_eq!(held(&up.client(), "orders"), before);
     ends(
         up,
         &format!("{restore} --table orders --into plain"),
@@ -77,13 +77,13 @@ pub(super) fn check_restore(up: &Up, scratch: &Path) {
 
     check_export_of_the_index(up, scratch);
 
-    let small = Up::start_sized(&scratch.join("small"), free_base_port(), 1, &[]);
+    let small = cluster().nodes(1).start();
     let said = describe(&small.command(&[]).args(words(&restore)).output().expect("it runs"));
     assert!(said.starts_with("exit status: 0") && !said.contains("roles, tokens"), "{said}");
-    assert_eq!(held(&client(&small), "orders"), before);
+    assert_eq!(held(&small.client(), "orders"), before);
     let kept = |it: TableSchema| (it.full_name, it.keys, it.expiry_attribute, it.settings);
     assert_eq!(kept(schema_of(&small, "orders")), kept(schema_of(up, "orders")));
-    let restored = client(&small).table("orders").expect("it is there");
+    let restored = small.client().table("orders").expect("it is there");
     let indexes = restored.inner().definition().indexes();
     assert_eq!(indexes.iter().map(|it| it.definition.clone()).collect::<Vec<_>>(), [by_tag()]);
     assert_eq!(run(&small, &format!("keys {}", long_name())), "AP8=\n");

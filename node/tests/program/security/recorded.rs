@@ -5,16 +5,6 @@ use super::*;
 const ADMIN: &str = "data/client";
 const KEY: &str = "/v1/tables/carts/keys/one";
 
-/// A node that a test has started. It is killed when this is dropped.
-pub(super) struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 impl Cluster {
     fn with_carts(self) -> Self {
         self.until_done("tables create carts --n 1");
@@ -28,8 +18,9 @@ impl Cluster {
 
     #[track_caller]
     pub(super) fn until_done(&self, words: &str) {
-        until(|| self.quoit(ADMIN, words).status.success(), &|| {
-            format!("{:?}", self.quoit(ADMIN, words))
+        let mut command = self.command_of(ADMIN, words);
+        until(&format!("`{words}` succeeds"), || {
+            wanted(command.output().expect("the program runs"), |it| it.status.success())
         });
     }
 
@@ -42,46 +33,24 @@ impl Cluster {
     }
 
     /// Starts a node, and waits until it listens for HTTP.
-    pub(super) fn serve(&self, number: u16) -> Node {
-        let mut command = Command::new(PROGRAM);
-        command.args(["serve", "--config"]).arg(self.node(number.into()).join("quoit.toml"));
-        command
-            .env("QUOIT_HTTP_DATA", "true")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let node = Node(command.spawn().expect("the program starts"));
-        until(|| self.listens(number), &|| format!("n{number} listens"));
+    pub(super) fn serve_http(&self, number: usize) -> Process {
+        let node = self.env("QUOIT_HTTP_DATA", "true").serve(&format!("n{number}"));
+        until("the node listens", || TcpStream::connect(self.http_address(number - 1)));
         node
-    }
-
-    fn listens(&self, number: u16) -> bool {
-        TcpStream::connect(("127.0.0.1", self.base_port + 99 + number)).is_ok()
-    }
-
-    fn kill(&self, number: u16) {
-        let killed =
-            Command::new("kill").args(["-KILL", &self.nodes[usize::from(number) - 1]]).status();
-        assert!(killed.expect("kill is there").success());
-        until(|| !self.listens(number), &|| format!("n{number} ends"));
     }
 
     /// The status of the first answer that a starting node does not put off.
     fn first_verdict(&self, number: u16, method: &str, token: &str) -> u16 {
-        let status = std::cell::Cell::new(0);
-        let is_judged = || {
-            status.set(self.http_of(number, method, KEY, token, "").0);
-            status.get() != 503
-        };
-        until(is_judged, &|| format!("n{number} knows the rules"));
-        status.get()
+        until("the node knows the rules", || {
+            wanted(self.http_of(number, method, KEY, token, "").0, |status| *status != 503)
+        })
     }
 
     #[track_caller]
     fn refuses_thief(&self, number: u16) {
         let builder = ClientBuilder::from_directory(self.path("thief")).expect("it is ours");
         let builder =
-            builder.contact_points([([127, 0, 0, 1], self.base_port + number - 1).into()]);
+            builder.contact_points([([127, 0, 0, 1], self.base_port() + number - 1).into()]);
         let error = with_sources(&blocking::connect(builder).expect_err("it is revoked"));
         assert!(error.contains("Revoked"), "n{number}: {error}");
     }
@@ -89,12 +58,12 @@ impl Cluster {
 
 #[test]
 fn a_change_holds_on_open_connections_in_all_datacenters_when_its_command_ends() {
-    change_rules(&Cluster::start_with(&["--datacenters", "3"]).with_carts());
+    change_rules(&Cluster(cluster().datacenters(3).start()).with_carts());
 }
 
 #[test]
 fn a_change_holds_at_the_ports_of_all_shards() {
-    let cluster = Cluster::start_with(&["--datacenters", "3"]).with_carts();
+    let cluster = Cluster(cluster().datacenters(3).start()).with_carts();
     cluster.fails("shop", "shards 2 --yes", 5, "admin is needed");
     cluster.does(ADMIN, "shards 2 --yes");
     change_rules(&cluster);
@@ -154,7 +123,7 @@ fn change_rules(cluster: &Cluster) {
 
 #[test]
 fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
-    let cluster = Cluster::start().with_carts();
+    let cluster = Cluster(cluster().start()).with_carts();
     let [old, new] = ["old", "new"]
         .map(|name| cluster.does(ADMIN, &format!("token create {name} --role read-only")));
     let (old, new) = (old.trim(), new.trim());
@@ -166,7 +135,7 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
         (1..=3).map(|node| format!(" {}/data/snapshots/first", cluster.node(node).display()));
     cluster.fails(ADMIN, &format!("restore{}", parts.collect::<String>()), 0, "are not restored");
 
-    cluster.kill(3);
+    cluster.kill("n3");
     let behind = "n3 may still use the old rules";
     cluster.fails(ADMIN, "token delete old", 4, behind);
     cluster.fails(ADMIN, &(cluster.revocation("thief/client.pem") + " --strict"), 4, behind);
@@ -174,14 +143,15 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
         if is_wiped {
             fs::remove_dir_all(cluster.node(3).join("data")).expect("ours");
         }
-        let _node = cluster.serve(3);
+        let _node = cluster.serve_http(3);
         assert_eq!([old, new].map(|token| cluster.first_verdict(3, "PUT", token)), [401, 403]);
         cluster.refuses_thief(3);
     }
 
     // Alone, a node cannot find out what it has missed.
-    (1..=2).for_each(|number| cluster.kill(number));
-    let _node = cluster.serve(3);
+    cluster.kill("n1");
+    cluster.kill("n2");
+    let _node = cluster.serve_http(3);
     cluster.until_done("status");
     cluster.fails(ADMIN, "access default admin", 3, "does not know the cluster's access rules");
     assert_eq!(cluster.http_of(3, "GET", KEY, new, "").0, 503);
@@ -192,22 +162,18 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
 
 #[test]
 fn imported_rules_hold_on_a_node_that_joins_without_any_files() {
-    let (mut cluster, token) = (Cluster::start().with_carts(), "a-token-for-the-shop");
+    let (cluster, token) = (Cluster(cluster().start()).with_carts(), "a-token-for-the-shop");
     cluster.does(ADMIN, &(cluster.revocation("thief/client.pem") + " --file-only"));
     fs::write(cluster.path("data/tokens"), format!("{token} shop role=admin\n")).expect("ours");
-    for number in 1..=3 {
-        let path = cluster.node(number).join("quoit.toml");
-        let text = fs::read_to_string(&path).expect("up made it");
-        let text = text.replace("[tls]\n", "[tls]\nrevoked = '../revoked.pem'\n");
-        fs::write(&path, text.replace("data = true\n", "data = true\ntoken_file = '../tokens'\n"))
-            .expect("ours");
-    }
-    cluster.configure("[[access.clients]]\nname = 'shop'\nrole = 'read-only'\n");
+    cluster
+        .configure("[tls]", "revoked = '../revoked.pem'")
+        .configure("[http]", "token_file = '../tokens'");
+    cluster.configure("[[access.clients]]", "name = 'shop'\nrole = 'read-only'\n");
     cluster.reload();
     cluster.fails(ADMIN, "token create shop --role admin", 2, "shop has a role already");
     cluster.fails(ADMIN, "access import", 0, "1 client, 1 token and 1 revocation");
 
-    let (data, port) = (cluster.path("data"), cluster.base_port + 3);
+    let (data, port) = (cluster.path("data"), cluster.base_port() + 3);
     let data = data.display();
     cluster.does(
         ADMIN,
@@ -215,8 +181,8 @@ fn imported_rules_hold_on_a_node_that_joins_without_any_files() {
             "ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {data} --out {data}/n4"
         ),
     );
-    let _node = cluster.serve(4);
-    until(|| cluster.does(ADMIN, "plan").contains("n4 joins"), &|| "n4 is staged".into());
+    let _node = cluster.serve_http(4);
+    until("n4 is staged", || cluster.does(ADMIN, "plan").contains("n4 joins"));
     assert_eq!(cluster.http_of(4, "GET", KEY, "", "").0, 503, "it is no member yet");
     cluster.does(ADMIN, "apply --yes");
     assert_eq!(["", token].map(|token| cluster.first_verdict(4, "PUT", token)), [401, 403]);

@@ -65,7 +65,7 @@ fn exchange(mut stream: &TcpStream, request: &str) -> (String, Value) {
 
 impl Cluster {
     fn connect(&self, node: u16) -> TcpStream {
-        TcpStream::connect(("127.0.0.1", self.base_port + 99 + node)).expect("it listens")
+        TcpStream::connect(("127.0.0.1", self.base_port() + 99 + node)).expect("it listens")
     }
 
     fn call(&self, node: u16, key: Key<'_>, operation: &str, body: &str) -> (String, Value) {
@@ -77,14 +77,15 @@ impl Cluster {
     }
 
     fn until_reads(&self, node: u16, key: Key<'_>) {
-        let read = || self.call(node, key, "GetItem", GET);
-        until(|| read().0 == DONE, &|| format!("{:?}", read()));
+        until("the key may read", || {
+            wanted(self.call(node, key, "GetItem", GET), |it| it.0 == DONE)
+        });
     }
 }
 
 #[test]
 fn tokens_sign_requests_at_every_node_and_their_roles_hold() {
-    let mut cluster = Cluster::start();
+    let cluster = Cluster(cluster().start());
     // The first rule, and the first schema, need connections between all members.
     cluster.until_done("access forget --default");
     without_tokens_any_signature_is_accepted(&cluster);
@@ -94,7 +95,7 @@ fn tokens_sign_requests_at_every_node_and_their_roles_hold() {
     wrong_signatures_are_refused(&cluster, shop);
     roles_hold(&cluster, shop);
     operators_see_operations_by_name(&cluster, shop);
-    the_secret_can_be_replaced(&mut cluster, shop);
+    the_secret_can_be_replaced(&cluster, shop);
     a_token_signs_at_a_new_node_and_is_in_no_file(&cluster, shop);
 }
 
@@ -201,15 +202,14 @@ fn operators_see_operations_by_name(cluster: &Cluster, shop: Key<'_>) {
             ["who", "action", "target", "outcome"].map(|name| &line[name])
                 == [who, action, table, outcome]
         };
-        until(|| cluster.audit(node).iter().any(is_entry), &|| {
-            format!("{:?}", cluster.audit(node))
+        until("the audit log has the entry", || {
+            wanted(cluster.audit(node), |it| it.iter().any(is_entry))
         });
     }
-    let is_shown = || {
+    until("`top` shows the operation", || {
         cluster.until_reads(3, shop);
-        cluster.does(ADMIN, "top --once").contains("dynamodb.GetItem")
-    };
-    until(is_shown, &|| cluster.does(ADMIN, "top --once"));
+        wanted(cluster.does(ADMIN, "top --once"), |it| it.contains("dynamodb.GetItem"))
+    });
     let top: Value = serde_json::from_str(&cluster.does(ADMIN, "top --json")).expect("JSON");
     for part in [&top, &top["nodes"][2]] {
         let has_name = |list: &str| part[list].to_string().contains("dynamodb.GetItem");
@@ -217,7 +217,7 @@ fn operators_see_operations_by_name(cluster: &Cluster, shop: Key<'_>) {
     }
 }
 
-fn the_secret_can_be_replaced(cluster: &mut Cluster, shop: Key<'_>) {
+fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
     let path = cluster.node(2).join("cluster.secret");
     let (former, new) =
         (fs::read_to_string(&path).expect("up made it"), "0123456789abcdef".repeat(4));
@@ -239,7 +239,7 @@ fn the_secret_can_be_replaced(cluster: &mut Cluster, shop: Key<'_>) {
 
 fn a_token_signs_at_a_new_node_and_is_in_no_file(cluster: &Cluster, shop: Key<'_>) {
     cluster.does(ADMIN, "snapshot create first");
-    let (data, port) = (cluster.path("data"), cluster.base_port + 3);
+    let (data, port) = (cluster.path("data"), cluster.base_port() + 3);
     let shown = data.display();
     cluster.does(
         ADMIN,
@@ -247,8 +247,8 @@ fn a_token_signs_at_a_new_node_and_is_in_no_file(cluster: &Cluster, shop: Key<'_
             "ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {shown} --out {shown}/n4"
         ),
     );
-    let _node = cluster.serve(4);
-    until(|| cluster.does(ADMIN, "plan").contains("n4 joins"), &|| "n4 is staged".into());
+    let _node = cluster.serve_http(4);
+    until("n4 is staged", || cluster.does(ADMIN, "plan").contains("n4 joins"));
     cluster.does(ADMIN, "apply --yes");
     cluster.until_reads(4, shop);
 

@@ -2,13 +2,12 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use quoit_client::blocking::Client;
+use quoit_sandbox::{Up, describe, fails};
 use serde_json::{Value, json};
 
 use super::lost_id;
-use crate::cluster::{Up, describe};
 
 /// Writes files with actions, for the commands of a cluster.
 pub(super) struct Files<'a> {
@@ -91,11 +90,10 @@ pub(super) fn bad_input_has_its_exit_code_and_its_reason(files: &Files<'_>, cler
     }
     up.fails(&["transact", &files.of_bytes("")], 2, "has no transaction");
     up.fails(&["transact", &files.of_bytes("```json\n{}\n```\n")], 2, "text with a code fence");
-    let mut as_clerk = Command::new(env!("CARGO_BIN_EXE_quoit"));
     let file = files.of(&[first(), put("users", "a", "1")]);
-    let output = as_clerk.arg("--client").arg(clerk).args(["transact", &file]).output().unwrap();
-    assert_eq!(output.status.code(), Some(5), "{}", describe(&output));
-    assert!(describe(&output).contains("may not write to table users"), "{}", describe(&output));
+    let mut as_clerk = up.quoit();
+    as_clerk.arg("--client").arg(clerk).args(["transact", &file]);
+    fails(&mut as_clerk, 5, "may not write to table users");
     up.fails(&["get", "accounts", "spared"], 1, "");
 }
 

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoit_client::KeyCondition::Present;
 use quoit_client::blocking::Client;
-
-use crate::cluster::Up;
+use quoit_sandbox::Up;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 

@@ -3,34 +3,30 @@
 use std::process::Command;
 use std::thread;
 
+use quoit_sandbox::{has_programs, succeeds};
+
 use super::server::Server;
-use crate::cluster::{Up, describe, serve, signal};
-use crate::ports::free_base_port;
+use crate::cluster;
 
 /// Each job writes at random places behind the file system, and verifies them.
 const FIO: &str = "fio --ioengine=nbd --uri=$URI --rw=randwrite --iodepth=16 --verify=crc32c --verify_fatal=1 --end_fsync=1";
 const JOBS: &str = "--name=small --offset=64M --size=4M --bs=4k --fsync=32 --name=mixed --offset=96M --size=16M --bsrange=512-256k";
 
 #[test]
-#[ignore = "needs qemu-utils, libnbd-bin, fio and e2fsprogs; .ci/run runs it"]
+#[ignore = "slow: .ci/run stories"]
 fn real_clients_find_their_data_although_nodes_and_the_server_are_killed() {
-    if ["qemu-img", "nbdcopy", "fio", "e2fsck"]
-        .iter()
-        .any(|it| Command::new(it).arg("-V").output().is_err())
-    {
-        return eprintln!("NOT TESTED HERE: real clients of NBD, because they are not installed");
+    if !has_programs("real clients of NBD", &["qemu-img", "nbdcopy", "fio", "e2fsck"]) {
+        return;
     }
-    let scratch = tempfile::tempdir().unwrap();
-    let up = Up::start(&scratch.path().join("data"), free_base_port());
+    let up = cluster().start();
     let shell = |server: &Server, script: &str| {
         let mut shell = Command::new("sh");
         shell
             .args(["-exc", script])
-            .current_dir(&scratch)
+            .current_dir(up.scratch())
             .env("URI", &server.uri)
             .env("FILES", env!("CARGO_MANIFEST_DIR"));
-        let output = shell.output().unwrap();
-        assert!(output.status.success(), "{}", describe(&output));
+        succeeds(&mut shell);
     };
     up.run(&["volume", "create", "disk", "--size", "128M"]);
     let (mut server, mut restarted) = (Server::start(&up, "a b.sock", &["disk"]), Vec::new());
@@ -40,12 +36,12 @@ fn real_clients_find_their_data_although_nodes_and_the_server_are_killed() {
         "qemu-io -f raw $URI -c 'write -P 7 120M 6M' -c 'write -P 9 125829121 1000' -c 'discard 122M 1M' -c 'write -z 124M 4k'",
         &format!("{FIO} {JOBS}"),
     ];
-    for ((node, process), script) in up.nodes.iter().zip(scripts) {
+    for ((node, _), script) in up.nodes.iter().zip(scripts) {
         thread::scope(|scope| {
             scope.spawn(|| shell(&server, script));
-            signal("-KILL", *process);
+            up.kill(node);
         });
-        restarted.push(serve(&up.directory.join(node).join("quoit.toml")));
+        restarted.push(up.serve(node));
         up.wait_for_states(&["serving"; 3]);
     }
 
@@ -65,7 +61,4 @@ fn real_clients_find_their_data_although_nodes_and_the_server_are_killed() {
         "truncate -s 128M image; nbdcopy --flush image $URI; qemu-img compare -f raw -F raw image $URI",
     );
     assert_eq!(server.stop(), Some(0));
-    for mut node in restarted {
-        node.kill().and(node.wait()).unwrap();
-    }
 }

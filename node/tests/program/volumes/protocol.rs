@@ -2,8 +2,9 @@
 
 use std::thread;
 
+use quoit_sandbox::Up;
+
 use super::server::{DISCONNECT, FLUSH, Server, TRIM, WRITE_ZEROES, head};
-use crate::cluster::Up;
 
 const NO_HOLE: u8 = 2;
 const FAST_ZERO: u8 = 16;

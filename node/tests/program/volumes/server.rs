@@ -3,9 +3,9 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
-use crate::cluster::{LIMIT, Up, signal};
+use quoit_sandbox::{LIMIT, Process, Signal, Up, signal};
 
 pub(super) const READ: u16 = 0;
 pub(super) const WRITE: u16 = 1;
@@ -16,7 +16,7 @@ pub(super) const WRITE_ZEROES: u16 = 6;
 
 /// The process is killed when this value is dropped.
 pub(super) struct Server {
-    process: Child,
+    process: Process,
     pub(super) socket: PathBuf,
     pub(super) uri: String,
 }
@@ -26,13 +26,8 @@ impl Server {
     #[track_caller]
     pub(super) fn start(up: &Up, socket: &str, arguments: &[&str]) -> Self {
         let (socket, mut command) = (up.directory.join(socket), up.command(&["volume", "serve"]));
-        let mut process = command
-            .args(arguments)
-            .arg("--socket")
-            .arg(&socket)
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
+        command.args(arguments).arg("--socket").arg(&socket);
+        let mut process = Process::spawn(command.stdout(Stdio::piped()));
         let uri = BufReader::new(process.stdout.take().unwrap())
             .lines()
             .next()
@@ -43,8 +38,8 @@ impl Server {
 
     /// Stops the server in order, and returns its exit code.
     pub(super) fn stop(mut self) -> Option<i32> {
-        signal("-TERM", self.process.id());
-        self.process.wait().unwrap().code()
+        signal(Signal::TERM, self.process.id());
+        self.process.exit_code()
     }
 
     /// Connects with the oldest option, so replies are simple ones.
@@ -54,12 +49,6 @@ impl Server {
         nbd.stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
         nbd.size_bytes = u64::from_be_bytes(nbd.take(28)[18..26].try_into().unwrap());
         nbd
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait());
     }
 }
 
