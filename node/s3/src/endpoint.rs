@@ -96,7 +96,7 @@ impl S3 {
         }
         (payload.signatures, progress.permit) = (chunks, Some(gateway.admit()?));
         if hosted == Hosted::Elsewhere {
-            check_path_style(head, &address, &query)?;
+            check_path_style(gateway, head, &address, &query).await?;
         }
         let (operation, headers) = (operation?, headers?);
         unsupported::check(&headers, &query)?;

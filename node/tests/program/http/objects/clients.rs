@@ -73,6 +73,7 @@ pub(super) async fn a_bucket_in_the_host_name_is_reached_or_refused(s3: &S3) {
     }
     assert_eq!(s3.error("GET", "/logs/hosted", &[], b"").await, "404 NoSuchKey");
     assert_eq!(s3.ask("HEAD", "/", &[("host", "absent.localhost")], b"").await.status, 404);
+    s3.done("GET", "/logs?list-type=2", &[("host", "photos.other.test")], b"").await;
     for host in ["s3.localhost", "other.test", "photos.other.test"] {
         s3.done("GET", "/photos/logs/hosted", &[("host", host)], b"").await;
     }
