@@ -53,9 +53,14 @@ impl NodeCore {
         let vnodes = vnodes_of(lost, record.vnodes);
         let time = self.shard.clock.read(now.wall);
         let earlier = self.shard.anti_entropy.removal.take();
-        let mut removal = earlier
-            .filter(|it| it.vnodes == vnodes && !it.is_agreed)
-            .unwrap_or(Removal { vnodes, since: time, compare_at: now.instant, is_agreed: false });
+        let mut removal =
+            earlier.filter(|it| it.vnodes == vnodes && !it.is_agreed).unwrap_or(Removal {
+                vnodes,
+                since: time,
+                compare_at: now.instant,
+                is_agreed: false,
+                pauses: 0,
+            });
         removal.is_agreed =
             removal.vnodes.iter().all(|vnode| self.is_replaceable(*vnode, removal.since));
         if !removal.is_agreed && removal.compare_at <= now.instant && removal.since <= time {

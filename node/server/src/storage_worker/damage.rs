@@ -114,6 +114,11 @@ impl DamageRepair {
         }
     }
 
+    /// A compaction has met no damage. If none is known either, later damage gets the whole time for an agreement.
+    pub(super) fn on_compacted(&mut self) {
+        self.blocked_since.take_if(|_| !self.findings.has_damage());
+    }
+
     /// Removes the damage that has stopped the compactions for too long, and returns whether it has. The core is not asked.
     pub(super) fn unblock_compactions(&mut self) -> bool {
         // The compaction has reported its files, so the usual repair is under way. Only that one waits for the other replicas.

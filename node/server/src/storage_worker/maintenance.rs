@@ -78,7 +78,7 @@ pub(super) fn compact_loop(
     lower_priority();
     while !stopping.load(Ordering::Relaxed) {
         match freezer.maintainer().compact() {
-            Ok(()) => {}
+            Ok(()) => repair.on_compacted(),
             Err(EngineError::Damaged(_)) if repair.unblock_compactions() => {}
             Err(error) => warn_and_pause(&error),
         }

@@ -17,6 +17,8 @@ pub(super) const ANNOUNCED_SINCE: u16 = 8;
 const SHORT_PAUSE_MS: u64 = 3_000;
 /// Pause after the announcement of a peer with a smaller id. The pauses differ, because both replicas may have asked at once.
 const LONG_PAUSE_MS: u64 = 8_000;
+/// The pauses double up to this number of times, so that a slow comparison ends within one.
+const DOUBLINGS_MAX: u32 = 7;
 
 /// A request to give up damaged blocks.
 pub(crate) struct Removal {
@@ -28,6 +30,8 @@ pub(crate) struct Removal {
     pub(crate) compare_at: Instant,
     /// Whether the driver may give the blocks up at any moment.
     pub(crate) is_agreed: bool,
+    /// How often announcements of peers have paused the request.
+    pub(crate) pauses: u32,
 }
 
 impl Removal {
@@ -50,7 +54,8 @@ impl Removal {
         // A pause is never extended, or a peer whose comparisons fail would keep this replica waiting for ever.
         if self.since <= turn.time() {
             let pause_ms = if turn.own() < from { SHORT_PAUSE_MS } else { LONG_PAUSE_MS };
-            self.since = turn.time().plus_ms(pause_ms);
+            self.since = turn.time().plus_ms(pause_ms << self.pauses.min(DOUBLINGS_MAX));
+            self.pauses += 1;
             self.compare_at = turn.instant();
         }
         self.is_agreed
