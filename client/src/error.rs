@@ -469,14 +469,6 @@ pub enum TableChangeError {
     /// Nothing was changed: the request could not be sent, or not in time.
     #[error("the tables were not changed: {0}")]
     NotSent(OperationError),
-    /// The default time to live was removed or made longer, but a member may not know that yet. To repeat the change asks it again.
-    #[error(
-        "the table is altered, but {node} has not confirmed it: if {node} runs, it may give new values the earlier time to live; repeat the change when {node} is back"
-    )]
-    Unconfirmed {
-        /// The member.
-        node: crate::NodeId,
-    },
     /// The change may be done, now or later. Check the cluster record before you repeat it.
     #[error(
         "it is not known whether the tables were changed ({trail}); list the tables before you try again"

@@ -166,7 +166,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     up.run(&args(&["restore", "--table", "names", "--into", "beside"], &folders));
     assert!(held(&client, "beside") == held(&client, "names"), "beside the table that is there");
 
-    // If a byte was flipped, the file is named. Nothing is written unless the other folders make up for it.
+    // If a byte was flipped, the file is named. The restore fails unless the other folders make up for it.
     let flipped = fs::read_dir(Path::new(&folders[1]).join("tables")).expect("there").next();
     let flipped = flipped.expect("a table").expect("there").path();
     let mut bytes = fs::read(&flipped).expect("read");
