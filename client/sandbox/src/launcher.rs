@@ -2,10 +2,9 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use quoit_node::up::{HTTP_PORT_OFFSET, S3_PORT_OFFSET, UpOptions, prepare};
@@ -39,8 +38,6 @@ pub struct Launcher {
     settings: Vec<(String, String)>,
     scratch: Arc<TempDir>,
     ports: Arc<Ports>,
-    /// Keeps the shared cluster running between its tests. `None` in the launcher of the shared cluster itself.
-    shared: Option<Arc<OnceLock<Up>>>,
 }
 
 impl Launcher {
@@ -59,8 +56,19 @@ impl Launcher {
             settings: SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             scratch: Arc::new(scratch),
             ports: Arc::new(Ports::claim()),
-            shared: Some(shared_slot()),
         }
+    }
+
+    /// The cluster of three nodes that tests share if they only need tables. Each test must use table names of its own, and
+    /// must leave the nodes and the access rules alone.
+    ///
+    /// The cluster runs while a test holds it. So it never outlives the tests, and takes no processor time while none needs it.
+    pub fn shared(program: &str) -> Arc<Up> {
+        static SHARED: Mutex<Weak<Up>> = Mutex::new(Weak::new());
+        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
+        let up = shared.upgrade().unwrap_or_else(|| Arc::new(Self::new(program).start()));
+        *shared = Arc::downgrade(&up);
+        up
     }
 
     /// Sets the number of nodes, at most 6. In an existing cluster, nodes join or leave at the start.
@@ -224,39 +232,4 @@ impl Launcher {
         let index = u16::try_from(index).expect("a cluster has few nodes");
         (Ipv4Addr::LOCALHOST, self.base_port() + offset + index).into()
     }
-}
-
-/// The cluster of three nodes that tests share if they only need tables. Each test must use table names of its own, and must
-/// leave the nodes and the access rules alone.
-pub struct Shared(Arc<OnceLock<Up>>);
-
-impl Shared {
-    /// Returns the cluster, and starts it if it does not run. `program` is the path of `quoit`.
-    pub fn get(program: &str) -> Self {
-        let slot = shared_slot();
-        slot.get_or_init(|| {
-            let mut launcher = Launcher::new(program);
-            drop(launcher.shared.take());
-            launcher.start()
-        });
-        Self(slot)
-    }
-}
-
-impl Deref for Shared {
-    type Target = Up;
-
-    fn deref(&self) -> &Up {
-        self.0.get().expect("`get` has started the cluster")
-    }
-}
-
-/// The place of the shared cluster. A static is never dropped, so the running tests own the place, and the last of them stops
-/// the cluster.
-fn shared_slot() -> Arc<OnceLock<Up>> {
-    static SLOT: Mutex<Weak<OnceLock<Up>>> = Mutex::new(Weak::new());
-    let mut weak = SLOT.lock().expect("nothing panics under the lock");
-    let slot = weak.upgrade().unwrap_or_default();
-    *weak = Arc::downgrade(&slot);
-    slot
 }

@@ -21,7 +21,7 @@ pub use examples::{
     Cluster, ExampleResult, with_blocking, with_client, with_cluster, with_large_values,
     with_registers, with_table,
 };
-pub use launcher::{Launcher, Shared};
+pub use launcher::Launcher;
 pub use ports::Ports;
 pub use prerequisites::{find_program, has_programs, not_tested};
 pub use process::{Process, Signal, describe, fails, signal, succeeds};

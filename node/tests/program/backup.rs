@@ -212,6 +212,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_clocks() {
     let up = cluster().start();
     let tables = ["latest", "siblings", "register"];

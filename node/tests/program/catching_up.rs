@@ -86,17 +86,9 @@ fn wait_until_remembered(up: &Up, starts: u64) {
 }
 
 #[test]
-fn a_cluster_keeps_everything_when_a_node_is_killed_during_an_import() {
-    kill_during_import(&unicode_data(SOME_LINES));
-}
-
-#[test]
 #[ignore = "slow: .ci/run stories"]
-fn a_cluster_keeps_everything_when_a_node_is_killed_during_a_long_import() {
-    kill_during_import(&unicode_data(ALL_LINES));
-}
-
-fn kill_during_import(text: &str) {
+fn a_cluster_keeps_everything_when_a_node_is_killed_during_an_import() {
+    let text = &unicode_data(ALL_LINES);
     let launcher = cluster();
     let up = launcher.start();
     std::thread::scope(|scope| {

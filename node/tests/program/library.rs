@@ -12,6 +12,7 @@ use crate::{cluster, shared_cluster};
 /// Eight writers change one key at once: each adds elements to a set. No acknowledged element is lost, and no
 /// sibling is left.
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn concurrent_updates_of_one_key_lose_nothing() {
     let up = shared_cluster();
     up.run(&["tables", "create", "sets", "--policy", "siblings"]);

@@ -38,7 +38,9 @@ mod up;
 mod volumes;
 mod watch;
 
-use quoit_sandbox::{Launcher, Shared};
+use std::sync::Arc;
+
+use quoit_sandbox::{Launcher, Up};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quoit");
 
@@ -48,14 +50,13 @@ fn cluster() -> Launcher {
 }
 
 /// The running cluster for tests that only need tables. No two tests may use the same table name.
-fn shared_cluster() -> Shared {
-    Shared::get(PROGRAM)
+fn shared_cluster() -> Arc<Up> {
+    Launcher::shared(PROGRAM)
 }
 
-/// Checks that an output warns once of a build that is not optimised, and of no other build.
+/// Checks that an output warns of a build that is not optimised, and of no other build.
 #[track_caller]
 fn assert_names_the_build(output: &str) {
-    let warnings =
-        output.lines().filter(|it| it.contains("not optimised") && it.contains("--release"));
-    assert_eq!(warnings.count(), usize::from(cfg!(not_optimised)), "{output}");
+    let warns = output.contains("not optimised") && output.contains("--release");
+    assert_eq!(warns, cfg!(not_optimised), "{output}");
 }

@@ -17,6 +17,7 @@ fn invite(up: &Up) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
     let up = cluster().start();
     up.run(&["tables", "create", "carts"]);

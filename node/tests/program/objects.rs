@@ -21,6 +21,7 @@ const FILES: [(&str, usize); 5] = [
 ];
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn files_are_copied_listed_and_restored_and_their_space_returns() {
     let up = cluster().start();
     let top = up.scratch();

@@ -148,6 +148,7 @@ fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
 fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards() {
     for shard in ["0", "1"] {
         let launcher = cluster().nodes(1);

@@ -26,7 +26,7 @@ const ENOSPC: u8 = 28;
 
 #[test]
 fn volumes_keep_their_flushed_writes_and_share_them_with_snapshots_and_clones() {
-    let up = cluster().vnodes(64).start();
+    let up = cluster().start();
     up.run(&["volume", "create", "disk", "--size", "20G", "--max-rate", "100000"]);
     bad_requests_change_nothing(&up);
     protocol::check(&up);

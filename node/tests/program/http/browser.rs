@@ -6,7 +6,8 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quoit_sandbox::{LIMIT, find_program, not_tested};
+use quoit_sandbox::{LIMIT, find_program, not_tested, until};
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -22,7 +23,7 @@ pub(crate) struct Browser {
     session: Option<String>,
     /// Errors of scripts and of the browser.
     pub(crate) errors: Vec<String>,
-    _process: Child,
+    process: Child,
     _profile: TempDir,
 }
 
@@ -33,6 +34,16 @@ pub(crate) fn installed(what: &str) -> Option<PathBuf> {
         not_tested(what, NAMES[0]);
     }
     program
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // The browser's further processes would write to its profile after that is removed.
+        if let Some(group) = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+        until("the browser ends", || self.process.try_wait().expect("it was started here"));
+    }
 }
 
 impl Browser {
@@ -53,7 +64,7 @@ impl Browser {
             .env("TMPDIR", profile.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .kill_on_drop(true)
+            .process_group(0)
             .spawn()
             .expect("a shell is there");
         let input = process.stdin.take().expect("piped");
@@ -64,7 +75,7 @@ impl Browser {
             calls: 0,
             session: None,
             errors: Vec::new(),
-            _process: process,
+            process,
             _profile: profile,
         };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" })).await;

@@ -38,8 +38,7 @@ struct Sdk<'a> {
 #[tokio::test]
 async fn programs_use_tables_and_items_through_any_node() {
     let nodes = cluster().start();
-    let sdk =
-        Sdk { nodes: &nodes, name: "any", secret: "any", delay_s: 0, request_count: Cell::new(0) };
+    let sdk = Sdk::of(&nodes);
     tables::are_created_changed_and_deleted(&sdk).await;
     tables::keep_the_definitions_of_indexes(&sdk).await;
     tables::have_long_names_and_tags(&sdk).await;
@@ -47,7 +46,6 @@ async fn programs_use_tables_and_items_through_any_node() {
     items::are_read_and_written_in_batches(&sdk).await;
     pages::of_a_query_go_in_both_directions(&sdk).await;
     pages::of_all_segments_have_each_item_once(&sdk).await;
-    pages::and_batches_end_at_their_sizes(&sdk).await;
     calls::that_write_items_are_made_once(&sdk).await;
     calls::whose_first_attempt_is_late_replace_no_later_write(&sdk).await;
     calls::that_change_tables_succeed_once(&sdk).await;
@@ -74,7 +72,21 @@ async fn programs_use_tables_and_items_through_any_node() {
     nodes.stop();
 }
 
-impl Sdk<'_> {
+#[tokio::test]
+#[ignore = "slow: .ci/run stories"]
+async fn pages_and_batches_end_at_their_sizes() {
+    let nodes = cluster().start();
+    let sdk = Sdk::of(&nodes);
+    sdk.done("CreateTable", definition("diary", true)).await;
+    pages::and_batches_end_at_their_sizes(&sdk).await;
+}
+
+impl<'a> Sdk<'a> {
+    /// A client without a token.
+    fn of(nodes: &'a Up) -> Self {
+        Self { nodes, name: "any", secret: "any", delay_s: 0, request_count: Cell::new(0) }
+    }
+
     /// The output of an operation that must succeed.
     async fn done(&self, operation: &str, input: Value) -> Value {
         let answer = self.send(self.next_node(), operation, input.to_string(), &[]).await;
