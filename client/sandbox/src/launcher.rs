@@ -20,6 +20,10 @@ const VNODES: u32 = 16;
 const SETTINGS: [(&str, &str); 2] =
     [("QUOIT_STORAGE_POLL_US", "0"), ("QUOIT_STORAGE_SEGMENT_MIB", "4")];
 
+/// Commands that keep many large requests in flight. On a busy host, an unoptimised node misses their default timeout.
+const BULK_COMMANDS: [&str; 4] = ["cp", "export", "import", "restore"];
+const BULK_TIMEOUT: &str = "--timeout-ms=60000";
+
 /// Starts a cluster with `quoit up`, by default of three nodes.
 ///
 /// Each option returns a copy with the same directory and ports. These are released when the last copy and its [`Up`] are
@@ -194,7 +198,11 @@ impl Launcher {
     /// A command of the cluster's administrator.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = self.quoit();
-        command.arg("--client").arg(self.client_directory()).args(arguments);
+        command.arg("--client").arg(self.client_directory());
+        if arguments.first().is_some_and(|name| BULK_COMMANDS.contains(name)) {
+            command.arg(BULK_TIMEOUT);
+        }
+        command.args(arguments);
         command
     }
 

@@ -81,7 +81,12 @@ fn a_change_may_be_done_if_its_result_cannot_be_written() {
     let up = cluster().nodes(1).start();
     let exit_code = |arguments: &[&str]| {
         let full = File::options().write(true).open("/dev/full").expect("Linux has this device");
-        up.command(arguments).stdout(full).status().expect("the program runs").code()
+        up.command(arguments)
+            .stdout(full)
+            .stderr(Stdio::null())
+            .status()
+            .expect("the program runs")
+            .code()
     };
     let file = up.path("fruit.csv");
     fs::write(&file, "1,apples\n").expect("a temporary file");

@@ -77,7 +77,8 @@ fn each_addition_counts_once_also_if_it_is_repeated() {
 
     // The addition is done, but its sum cannot be written. So the command must not be repeated unseen.
     let full = File::options().write(true).open("/dev/full").expect("Linux has this device");
-    let add = up.command(&["add", "counters", "visits"]).stdout(full).status();
+    let add =
+        up.command(&["add", "counters", "visits"]).stdout(full).stderr(Stdio::null()).status();
     assert_eq!(add.expect("the program runs").code(), Some(4));
     assert_eq!(up.run(&["get", "counters", "visits"]).trim(), "9");
 

@@ -27,7 +27,7 @@ impl Server {
     pub(super) fn start(up: &Up, socket: &str, arguments: &[&str]) -> Self {
         let (socket, mut command) = (up.directory.join(socket), up.command(&["volume", "serve"]));
         command.args(arguments).arg("--socket").arg(&socket);
-        let mut process = Process::spawn(command.stdout(Stdio::piped()));
+        let mut process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
         let uri = BufReader::new(process.stdout.take().unwrap())
             .lines()
             .next()
