@@ -1,6 +1,6 @@
 //! The faulty copy of the workspace, and how it is built.
 //!
-//! The sources are in `target/planted/workspace`, and the programs in a folder of `target/planted`. A faulty
+//! The sources are in `target/planted/workspace`, and the programs in `target/planted/checked` or `release`. A faulty
 //! file never replaces a real one, although both builds share their compiled dependencies:
 //!
 //! - Cargo keeps intermediate files in its *build directory*, and that of the real workspace is used. Finished programs
@@ -28,12 +28,8 @@ const IS_COPY: bool = option_env!("QUOIT_FAULTY_COPY").is_some();
 /// What is copied besides the folders of the packages.
 const TOP_FILES: [&str; 4] = ["Cargo.toml", "Cargo.lock", "README.md", ".cargo"];
 
-/// An empty test program in the copy, and its file. See [`LIKE_TESTS`].
+/// An empty test program in the copy, and its file. See [`FaultyCopy::build_targets`].
 const EMPTY_TEST: (&str, &str) = ("planted-nothing", "ring/tests/planted-nothing.rs");
-
-/// Selects as `cargo test --workspace` does: all packages, and a test, so that the features for tests count. A compiled
-/// dependency is reused only with the same features, and these depend on the selection.
-const LIKE_TESTS: [&str; 3] = ["--workspace", "--test", EMPTY_TEST.0];
 
 /// A copy of the workspace with all bugs. While this value exists, no other process changes or builds the copy.
 #[derive(Debug)]
@@ -122,35 +118,21 @@ impl FaultyCopy {
         Ok(Self { folder, build_directory, wrapper, _lock: lock })
     }
 
-    /// Builds a program, for release if the calling program was built for release. Otherwise the simulator gets the
-    /// profile `checked`. Returns its path.
+    /// Builds a program, for release if the calling program was built for release, and otherwise with the profile `checked`.
+    /// Returns its path.
     ///
     /// # Errors
     /// [`BuildError`].
     pub fn build(&self, program: Program) -> Result<PathBuf, BuildError> {
-        let selection = match (cfg!(debug_assertions), program) {
-            (false, _) => ["--release", "--package", program.package()],
-            (true, Program::Simulator) => ["--profile=checked", "--package", program.package()],
-            (true, Program::Node) => LIKE_TESTS,
-        };
-        let mut built = self.build_targets(&selection, "--bin", &[program.name().into()].into())?;
+        let mut built = self.build_targets(Some(program), &BTreeSet::new())?;
         Ok(built.remove(program.name()).expect("build_targets returns all that it was asked for"))
     }
 
-    /// Builds test programs. Only a few short tests of each one run, so optimising would take longer than it saves.
-    pub(crate) fn build_tests(
+    /// Builds a program and test programs with one call of Cargo. Returns their paths by their names.
+    pub(crate) fn build_targets(
         &self,
-        names: &BTreeSet<String>,
-    ) -> Result<BTreeMap<String, PathBuf>, BuildError> {
-        self.build_targets(&LIKE_TESTS, "--test", names)
-    }
-
-    /// Builds programs of one kind with one call of Cargo. Returns their paths by their names.
-    fn build_targets(
-        &self,
-        selection: &[&str],
-        kind: &str,
-        names: &BTreeSet<String>,
+        program: Option<Program>,
+        tests: &BTreeSet<String>,
     ) -> Result<BTreeMap<String, PathBuf>, BuildError> {
         eprintln!("building the faulty copy in {}", self.folder.display());
         let mut command = cargo(&self.workspace());
@@ -158,11 +140,24 @@ impl FaultyCopy {
             .args(["build", "--quiet", "--locked", "--message-format=json-render-diagnostics"])
             .env("CARGO_TARGET_DIR", &self.folder)
             .env("RUSTC_WORKSPACE_WRAPPER", &self.wrapper)
+            .env("CARGO_INCREMENTAL", "0")
             .env("QUOIT_FAULTY_COPY", "1")
             .envs(self.build_directory.iter().map(|path| ("CARGO_BUILD_BUILD_DIR", path)));
-        command.args(selection).args(names.iter().flat_map(|name| [kind, name]));
+        // A compiled dependency is reused only with the same features, and these depend on the selected packages. Checked
+        // builds select as `cargo test --workspace` does: all packages, and a test, so that the features for tests count.
+        // Release builds are usually made for one package.
+        match (cfg!(debug_assertions), program) {
+            (true, _) => command.args(["--profile=checked", "--workspace", "--test", EMPTY_TEST.0]),
+            (false, Some(it)) if tests.is_empty() => {
+                command.args(["--release", "-p", it.package()])
+            }
+            (false, _) => command.args(["--release", "--workspace"]),
+        };
+        command.args(program.iter().flat_map(|program| ["--bin", program.name()]));
+        command.args(tests.iter().flat_map(|test| ["--test", test]));
         let built = executables(&output(&mut command)?);
-        match names.iter().find(|name| !built.contains_key(*name)) {
+        let mut wanted = tests.iter().map(String::as_str).chain(program.map(Program::name));
+        match wanted.find(|name| !built.contains_key(*name)) {
             Some(name) => Err(BuildError::Output(format!("it names no program {name}"))),
             None => Ok(built),
         }

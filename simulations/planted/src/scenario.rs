@@ -41,7 +41,10 @@ impl Scenario {
     /// Checks that the file has this test. `top` is the folder of the workspace.
     pub(crate) fn check_exists(&self, top: &Path) -> Result<(), String> {
         let source = fs::read_to_string(top.join(&self.file)).unwrap_or_default();
-        let is_test = |(before, _): (&str, &str)| before.trim_end().ends_with("#[test]");
+        let is_test = |(before, _): (&str, &str)| {
+            let lines = before.trim_end().lines().rev().map(str::trim);
+            lines.take_while(|line| line.starts_with("#[")).any(|line| line == "#[test]")
+        };
         match source.split_once(&format!("fn {}(", self.function())).is_some_and(is_test) {
             true => Ok(()),
             false => Err(format!(

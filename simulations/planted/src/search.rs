@@ -66,17 +66,12 @@ pub fn find<'a>(
         let entries = 0..bug.found_by.simulator.len();
         searches.extend(entries.map(|entry| (*bug, Search::Simulator(entry))));
     }
-    let mut programs = BTreeMap::new();
-    if !searches.is_empty() {
-        programs.insert(Program::Simulator.name().to_owned(), copy.build(Program::Simulator)?);
-    }
+    let simulator = (!searches.is_empty()).then_some(Program::Simulator);
     for bug in bugs {
         searches.extend(bug.found_by.tests.iter().map(|test| (*bug, Search::Test(test))));
         tests.extend(bug.found_by.tests.iter().map(|test| test.place().0.target()));
     }
-    if !tests.is_empty() {
-        programs.extend(copy.build_tests(&tests)?);
-    }
+    let programs = copy.build_targets(simulator, &tests)?;
 
     let next = AtomicUsize::new(0);
     let findings = Mutex::new(Findings::default());
@@ -133,7 +128,8 @@ impl Search<'_> {
                 let (program, name) = scenario.place();
                 let test = |bug: Option<&str>| {
                     let mut command = Command::new(&programs[&program.target()]);
-                    command.args(["--exact", &name]).current_dir(workspace.join(&program.package));
+                    command.args(["--include-ignored", "--exact", &name]);
+                    command.current_dir(workspace.join(&program.package));
                     Ended::of(&mut command, bug)
                 };
                 judge_test(&test(None), &test(Some(&bug.name)))
@@ -185,7 +181,7 @@ fn judge_runs(batch: &Ended, without: impl FnOnce(u64) -> Ended) -> Result<(Stri
 
 /// Judges the runs of one test without and with the bug.
 fn judge_test(without: &Ended, with: &Ended) -> Result<(), String> {
-    // A test program also succeeds if no test has the name, or if the test is ignored.
+    // A test program also succeeds if no test has the name.
     if without.code != Some(0) || without.line_after("test result: ok. 1 passed;").is_none() {
         return Err(format!("does not pass without the bug:\n{}", without.output));
     }
