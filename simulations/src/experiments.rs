@@ -119,6 +119,3 @@ impl Experiment {
         })
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -152,6 +152,7 @@ async fn a_request_to_a_silent_node_ends_at_its_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/run scenarios"]
 async fn abandoned_requests_do_not_count_towards_the_limit() {
     let authority = Authority::new();
     let cluster = FakeCluster::start(&authority, 1, |_, request| match request {

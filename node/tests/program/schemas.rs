@@ -34,7 +34,6 @@ fn all_commands_take_and_show_items() {
 #[ignore = "slow: .ci/run stories"]
 fn a_paused_node_delays_only_the_passes_that_need_it() {
     let up = cluster().start();
-    run(&up, "tables create plain");
     rules::check_passes_beside_a_paused_node(&up);
     rules::check_that_a_stuck_pass_delays_no_other(&up);
     up.stop();

@@ -1,4 +1,4 @@
-//! `cargo run` and `cargo test --workspace` share one build. `node/features` says how.
+//! `cargo run` and `cargo test --workspace` share one build (see `node/features`), and `.ci/run` has the tests that it leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -30,5 +30,31 @@ fn the_tests_compile_no_dependency_of_the_program_again() {
             all.len() == 1,
             "{package} is compiled with each of {all:?}: name all these features in node/features/Cargo.toml",
         );
+    }
+}
+
+#[test]
+fn slow_tests_are_only_in_programs_whose_slow_tests_ci_runs() {
+    const RUN_BY_CI: [&str; 9] = [
+        "client/tests/cluster",
+        "gossip/tests/cluster",
+        "node/tests/program",
+        "ring/src",
+        "simulations/cluster/tests/cluster",
+        "simulations/tests/experiments.rs",
+        "simulations/tests/runs",
+        "storage/files/src",
+        "storage/src",
+    ];
+    let top = crate::top();
+    for folder in ["ring", "gossip", "storage", "client", "node", "jepsen", "simulations"] {
+        for path in crate::rust_files(&top.join(folder)) {
+            let has_any = crate::read(&path).lines().any(|it| it.trim().starts_with("#[ignore"));
+            assert!(
+                !has_any || RUN_BY_CI.iter().any(|it| path.starts_with(top.join(it))),
+                "{}: add its program to the step `scenarios` in .ci/run, and to this test",
+                path.display(),
+            );
+        }
     }
 }

@@ -7,7 +7,7 @@ use quoit_simulations::plan::{self, Profile};
 use quoit_simulations::run::run;
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_batch_of_seeds_keeps_every_invariant() {
     let mut faults: BTreeSet<&'static str> = BTreeSet::new();
     let mut outcomes: BTreeMap<&'static str, u64> = BTreeMap::new();

@@ -9,7 +9,7 @@ use quoit_simulations::run::run;
 const CUTS: u8 = 26;
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn each_level_keeps_its_promises_while_datacenters_are_cut_off() {
     let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
     let (mut faults, mut cuts) = (outcomes.clone(), 0);
@@ -34,6 +34,7 @@ fn each_level_keeps_its_promises_while_datacenters_are_cut_off() {
 /// In the first run, nodes in three datacenters rebuild the same keys at the same time. In the second one, a majority of
 /// three replicas has a change, while the third one is still far away.
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn replicas_of_register_tables_become_equal_after_cuts() {
     for seed in [108, 133] {
         let report = run(&plan::draw(seed, Profile::Only(Kind::Datacenters)), false);
@@ -42,6 +43,7 @@ fn replicas_of_register_tables_become_equal_after_cuts() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_damaged_key_of_another_placement_does_not_stop_a_move() {
     let report = run(&plan::draw(81_001_827, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");

@@ -30,7 +30,7 @@ fn one_seed_gives_one_trace_in_two_processes() {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn each_of_many_seeds_gives_one_trace_in_two_processes() {
     check(200);
 }

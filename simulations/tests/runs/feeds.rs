@@ -6,6 +6,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn events_and_entries_agree_with_the_writes() {
     let (mut counts, mut checks) = (BTreeMap::<&str, u64>::new(), BTreeMap::<u8, u64>::new());
     // A `siblings` table, a `register` table, and items with indexes.

@@ -6,6 +6,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn calls_take_effect_once_and_passes_correct_all_items() {
     let mut calls: BTreeMap<&str, u64> = BTreeMap::new();
     // One seed for each focus of the faults, and one in which a pass renews items.
@@ -27,12 +28,14 @@ fn calls_take_effect_once_and_passes_correct_all_items() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_write_of_a_member_that_has_missed_a_pass_may_keep_its_earlier_expiry() {
     let report = run(&plan::draw(60_010_123, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_pass_ends_when_a_damaged_block_is_given_up() {
     let report = run(&plan::draw(81_001_556, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");

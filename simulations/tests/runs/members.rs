@@ -23,13 +23,13 @@ fn check(seeds: u64) {
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn members_change_without_harm_to_clients() {
     check(12);
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_cluster_continues_without_most_of_its_voters() {
     let mut recoveries = 0;
     for seed in 0..6 {
@@ -41,6 +41,7 @@ fn a_cluster_continues_without_most_of_its_voters() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn the_voters_are_spread_after_the_last_move_into_a_third_datacenter() {
     let report = run(&plan::draw(202_612_310_052, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
@@ -48,6 +49,7 @@ fn the_voters_are_spread_after_the_last_move_into_a_third_datacenter() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn what_a_former_owner_copies_for_a_return_that_is_soon_cancelled_is_deleted() {
     let report = run(&plan::draw(20_261_221_014_098, Profile::Swarm), false);
     assert_eq!(report.violation, None, "{report}");
@@ -55,12 +57,14 @@ fn what_a_former_owner_copies_for_a_return_that_is_soon_cancelled_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn plans_go_on_until_a_rack_without_seats_has_got_them() {
     let report = run(&plan::draw(60_012_948, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_sloppy_write_during_a_move_survives_the_loss_of_one_disk_after_the_source_has_given_up() {
     let report = run(&plan::draw(71_008_928, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");
@@ -70,6 +74,7 @@ fn a_sloppy_write_during_a_move_survives_the_loss_of_one_disk_after_the_source_h
 /// A node has lost its power, and then becomes a learner while most former owners are dead. Its lease stood for promises that it had
 /// never given, so it refused the states that it was to copy, and the plan never ended.
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_node_that_has_lost_its_power_can_become_a_learner() {
     let report = run(&plan::draw(71_016_356, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");

@@ -6,6 +6,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn objects_are_whole_and_listed_and_their_space_returns() {
     let (mut counts, mut checks) = (BTreeMap::<&str, u64>::new(), BTreeMap::<u8, u64>::new());
     for (seed, kind) in [(8, Kind::Objects), (43, Kind::Objects), (1, Kind::Codes)] {

@@ -9,7 +9,7 @@ use quoit_simulations::run::run;
 const LINES: u8 = 25;
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn changes_of_register_tables_form_one_line() {
     let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
     let mut checks = 0;
@@ -32,6 +32,7 @@ fn changes_of_register_tables_form_one_line() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn repair_of_a_reserved_key_may_put_hybrid_time_ahead_once() {
     let report = run(&plan::draw(60_011_804, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");

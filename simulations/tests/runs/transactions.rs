@@ -6,6 +6,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn transactions_take_effect_wholly_once_and_in_a_serial_order() {
     let (mut counts, mut checks) = (BTreeMap::<&str, u64>::new(), BTreeMap::<u8, u64>::new());
     for seed in [0, 4] {
@@ -26,6 +27,7 @@ fn transactions_take_effect_wholly_once_and_in_a_serial_order() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_commit_may_be_seen_after_the_next_call_of_its_id() {
     let report = run(&plan::draw(81_000_887, Profile::Wide), false);
     assert_eq!(report.violation, None, "{report}");

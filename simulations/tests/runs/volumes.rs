@@ -4,6 +4,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn volumes_are_prefixes_of_their_writes_beside_a_table_over_its_quota() {
     let mut schedule = plan::draw(3, Profile::Only(Kind::Volumes));
     schedule.extras.tenant_rate = Some(5);

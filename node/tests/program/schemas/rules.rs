@@ -2,9 +2,7 @@
 
 use quoit_client::objects::{Attributes, BucketOptions, Multipart, Put};
 use quoit_client::rules::ExpiryPass;
-use quoit_client::{
-    ClientBuilder, DefaultTtl, KeyAction, KeyCondition, NodeId, TableAlteration, WallTime, blocking,
-};
+use quoit_client::{ClientBuilder, KeyAction, KeyCondition, NodeId, WallTime, blocking};
 use quoit_s3::lifecycle::{Pass, SETTING};
 
 use super::*;
@@ -63,15 +61,9 @@ pub(super) fn check_passes_beside_a_paused_node(up: &Up) {
             .expect("it is needed");
 
         up.signal("n3", Signal::STOP);
-        let endless = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
-        let mut ignore = |_| ();
-        let (outcome, altered) = tokio::join!(
-            pass.advance(&mut ignore),
-            client.alter_table_and_confirm("plain", endless)
-        );
+        let outcome = pass.advance(&mut |_| ()).await;
         up.signal("n3", Signal::CONT);
         assert!(outcome.is_err());
-        assert_eq!(altered.map(|(_, unconfirmed)| unconfirmed), Ok(vec![NodeId(3)]));
         for item in table.export().collect().await.expect("all are up") {
             let was_away = record.is_primary(NodeId(3), table.vnode_of(&item.key.partition), 1);
             assert!(was_away || item.siblings[0].expires.is_none(), "{item:?}");

@@ -160,6 +160,7 @@ fn a_datacenter_leaves_and_the_others_have_all_writes() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
     let (mut world, table) = world(3, 256, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 40, Level::Quorum);
@@ -178,6 +179,7 @@ fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
     for is_majority_lost in [false, true] {
         let (mut world, table) = world(3, 8, ConflictPolicy::Latest);

@@ -46,6 +46,7 @@ fn status(world: &mut World, id: NodeId) -> NodeStatus {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn crashes_and_power_failures_do_not_look_like_a_loss() {
     for seed in 0..30 {
         let nodes = if seed % 3 == 0 { 5 } else { 3 };
@@ -158,6 +159,7 @@ fn a_wiped_node_is_refilled_and_counts_again() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_refill_continues_after_a_crash() {
     for seed in 0..20 {
         let (mut world, table) = world(seed, 3, POLICIES[seed as usize % 2]);
@@ -183,6 +185,7 @@ fn a_refill_continues_after_a_crash() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn an_older_copy_of_a_disk_is_detected_and_refilled() {
     for (policy, restarts) in POLICIES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let (mut world, table) = world(3, 3, policy);
@@ -377,12 +380,13 @@ fn check_records(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_voter_that_lost_its_votes_does_not_cause_two_records_of_one_version() {
     check_records(0..50);
 }
 
 #[test]
-#[ignore = "takes minutes: cargo test --workspace --tests -- --ignored"]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_voter_that_lost_its_votes_causes_no_second_record_in_many_runs() {
     check_records(50..300);
 }

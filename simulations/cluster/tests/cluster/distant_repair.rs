@@ -30,6 +30,7 @@ fn exchanges(world: &mut World, milliseconds: u64) -> [Vec<(NodeId, NodeId)>; 2]
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn exchanges_within_a_datacenter_and_between_two_have_intervals_of_their_own() {
     let mut world = world(1, |config| {
         config.repair_interval_ms = 2_000;

@@ -52,6 +52,7 @@ fn accept_losses(world: &mut World, nodes: &[u64]) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_second_datacenter_joins_while_clients_write() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = world(1, &["west"; 3], policy);
@@ -75,6 +76,7 @@ fn a_second_datacenter_joins_while_clients_write() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_datacenter_that_was_added_half_way_is_completed_or_leaves_again() {
     for is_completed in [true, false] {
         let (mut world, table) = world(2, &["west"; 3], ConflictPolicy::Latest);
@@ -113,6 +115,7 @@ fn a_datacenter_that_was_added_half_way_is_completed_or_leaves_again() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_member_is_replaced_within_its_datacenter() {
     for is_dead in [false, true] {
         let (mut world, table) = world(3, &WEST_AND_EAST, ConflictPolicy::Latest);
@@ -147,6 +150,7 @@ fn a_member_is_replaced_within_its_datacenter() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
     let (mut world, table) = world(4, &WEST_AND_EAST, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 4, table, 40, Level::EachQuorum);
@@ -163,6 +167,7 @@ fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
 
 /// After the loss of half of the members, in both datacenters, new ones take their places.
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_cluster_is_complete_again_after_half_of_its_members_are_lost_in_both_datacenters() {
     for has_restarted in [false, true] {
         let (mut world, table) = world(5, &WEST_AND_EAST, ConflictPolicy::Latest);
@@ -199,6 +204,7 @@ fn a_cluster_is_complete_again_after_half_of_its_members_are_lost_in_both_datace
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn another_datacenter_takes_the_place_of_one_that_has_burnt_with_most_voters() {
     let (mut world, table) = world(6, &WEST_AND_EAST, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 40, Level::EachQuorum);
@@ -232,6 +238,7 @@ fn members_do_not_leave_the_first_datacenter_too_small_while_the_second_one_join
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn the_first_of_three_datacenters_gives_up_its_majority_of_the_voters() {
     let (mut world, _) = world(21, &["west"; 5], ConflictPolicy::Latest);
     for members in [[(6, "east"), (7, "east")], [(8, "north"), (9, "north")]] {

@@ -87,6 +87,7 @@ fn check_stores(world: &mut World, table: TableId, keys: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_table_goes_from_three_replicas_to_five_and_back_beside_other_tables() {
     for (seed, policy) in (1..).zip(POLICIES) {
         let mut world = World::sized(seed, 6, 4, often);
@@ -147,6 +148,7 @@ fn a_new_replica_counts_only_once_it_has_the_keys() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn the_replicas_that_stay_get_what_only_the_others_had() {
     for policy in POLICIES {
         let mut world = World::sized(2, 5, 1, without_repair);
@@ -167,6 +169,7 @@ fn the_replicas_that_stay_get_what_only_the_others_had() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
     let mut world = World::sized(3, 5, 1, often);
     world.form();
@@ -255,6 +258,7 @@ fn no_keys_are_rewritten_while_a_disk_is_nearly_full() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_cancelled_change_is_taken_back() {
     let mut world = World::sized(5, 5, 4, often);
     world.form();
@@ -272,6 +276,7 @@ fn a_cancelled_change_is_taken_back() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_dead_member_is_replaced_while_n_changes() {
     let mut world = World::sized(6, 6, 4, often);
     world.form();
@@ -292,6 +297,7 @@ fn a_dead_member_is_replaced_while_n_changes() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_drop_ends_the_change_and_the_next_table_follows() {
     let mut world = World::sized(7, 4, 4, often);
     world.form();
@@ -309,6 +315,7 @@ fn a_drop_ends_the_change_and_the_next_table_follows() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn each_datacenter_gets_its_own_number() {
     let mut world = World::placed(8, &WEST_AND_EAST, 4, often);
     world.form();

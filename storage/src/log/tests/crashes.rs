@@ -119,6 +119,7 @@ fn live_and_crash(seed: u64, ending: impl Fn(&TwinDisk, &mut Draw)) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn power_failures_with_torn_writes_lose_no_synced_record() {
     for seed in 0..400 {
         live_and_crash(seed, |_, _| {});
@@ -126,6 +127,7 @@ fn power_failures_with_torn_writes_lose_no_synced_record() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn failed_syncs_lose_no_synced_record() {
     for seed in 1000..1300 {
         live_and_crash(seed, |disk, draw| {
@@ -135,6 +137,7 @@ fn failed_syncs_lose_no_synced_record() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn full_disks_and_crashes_lose_no_synced_record() {
     for seed in 2000..2200 {
         live_and_crash(seed, |disk, draw| {

@@ -359,6 +359,7 @@ proptest! {
     #![proptest_config(Config { cases: 96, ..Config::default() })]
 
     #[test]
+    #[ignore = "slow: .ci/run scenarios"]
     fn committed_writes_survive_every_crash(seed: u64, steps in steps()) {
         let mut model = Model::new(seed, Durability::Group);
         steps.into_iter().for_each(|step| model.step(step));
@@ -366,6 +367,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow: .ci/run scenarios"]
     fn periodic_durability_survives_a_kill(seed: u64, steps in steps()) {
         let mut model = Model::new(seed, Durability::Periodic);
         for step in steps {

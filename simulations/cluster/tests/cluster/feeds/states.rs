@@ -126,6 +126,7 @@ fn a_write_on_one_replica_is_published_after_a_majority_holds_it() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn neither_repair_nor_a_join_publishes_a_key_again() {
     let mut it =
         Tracked::in_world(World::sized(5, 3, 16, often), ConflictPolicy::Latest, vec![feed(2)]);

@@ -118,6 +118,7 @@ fn value_of(pair: &Version) -> Option<&[u8]> {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn parts_that_are_made_at_different_moments_split_no_transfer() {
     let mut applied = 0;
     for seed in 0..6 {

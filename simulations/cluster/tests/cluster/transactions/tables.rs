@@ -46,6 +46,7 @@ fn the_decisions_of_a_dropped_table_stay_until_their_commits_are_released() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn the_decisions_of_a_dropped_table_go_although_a_member_is_down_and_free_their_seats() {
     let mut bank = Bank::in_world(World::sized(2, 5, 4, often));
     bank.run(node(1), vec![bank.add("a", -1), bank.add("b", 1)]);
@@ -69,6 +70,7 @@ fn rescale(bank: &mut Bank, replicas: u8) {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
     for replicas in [4, 2] {
         let mut bank = Bank::in_world(World::sized(3, 5, 4, often));

@@ -57,6 +57,7 @@ fn an_accepted_loss_ends_the_feed_before_its_lane_goes_on() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() {
     let mut it = registers(World::with(2, 3, often));
     it.world.table("single", single());
@@ -72,6 +73,7 @@ fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() 
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn only_the_removal_of_a_majority_of_the_replicas_interrupts_a_table() {
     for count in [1, 2] {
         let mut it = registers(World::sized(3, 5, 8, often));
@@ -154,6 +156,7 @@ fn first_document(it: &Tracked, count: usize) -> &'static str {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn the_build_of_an_index_goes_on_after_a_lost_key() {
     let mut it = registers(World::sized(7, 3, 64, without_repair));
     write_documents(&mut it, 40);
@@ -172,6 +175,7 @@ fn the_build_of_an_index_goes_on_after_a_lost_key() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_restart() {
     for restarts in [false, true] {
         let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
@@ -201,6 +205,7 @@ fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_r
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_sweep_goes_on_after_a_virtual_node_that_cannot_be_listed() {
     let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
     let mut it = untracked(World::sized(8, 3, 64, without_repair), lonely);

@@ -1,5 +1,8 @@
-use super::*;
-use table::Cell;
+//! The experiments agree with theory. This is a program of its own, because the faulty copy of `quoit-planted` cannot build
+//! the tests in `runs`.
+
+use quoit_simulations::experiments::table::{Cell, Table};
+use quoit_simulations::experiments::{Experiment, Setting};
 
 fn make(experiment: Experiment, sizes: &[usize]) -> Table {
     let setting = Setting { sizes: sizes.to_vec(), seed: 1, seconds: &|| 0.0 };
@@ -13,6 +16,7 @@ fn cell(table: &Table, row: usize, column: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn members_share_the_ring_evenly_and_racks_are_kept() {
     let table = make(Experiment::Balance, &[3, 50, 1_000]);
     for row in 0..3 {
@@ -49,6 +53,7 @@ fn plans_of_membership_changes_move_little_and_keep_the_ring_even() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn gossip_informs_all_members_in_a_few_rounds() {
     let table = make(Experiment::Convergence, &[3, 20]);
     for row in 0..2 {
@@ -80,6 +85,7 @@ fn requests_fail_as_often_as_the_formula_says_and_never_if_one_rack_fails() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn a_large_cluster_is_as_available_as_theory_says_and_meets_the_limit_of_gossip_first() {
     let table = make(Experiment::Fleet, &[600]);
     // A member is down for p = 0.144 % of the time, so 3p² of the requests lack a majority. 131 s a year go to vanished coordinators.
@@ -119,4 +125,14 @@ fn a_table_is_written_as_csv_and_as_a_plot() {
     let plot = table.svg().expect("it is drawn");
     assert!(plot.starts_with("<svg") && plot.contains("polyline"), "{plot}");
     assert!(Table { rows: Vec::new(), ..table }.svg().is_err());
+}
+
+/// Invariant 58, for the formula. The scripted tests of the simulated cluster have the time of a refill.
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn drawn_failures_lose_data_as_often_as_calculated() {
+    let table = make(Experiment::Durability, &[9]);
+    for ratio in &table.rows[0][1..] {
+        assert!(ratio.value().is_some_and(|it| (0.85..=1.15).contains(&it)), "{table}");
+    }
 }
