@@ -175,6 +175,7 @@ mod recorder;
 mod relay;
 mod report;
 mod runner;
+pub mod s3_server;
 mod sdk;
 mod stories;
 mod workload;

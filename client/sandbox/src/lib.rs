@@ -13,7 +13,6 @@ mod launcher;
 mod ports;
 mod prerequisites;
 mod process;
-pub mod s3;
 mod up;
 mod waiting;
 
@@ -25,5 +24,6 @@ pub use launcher::Launcher;
 pub use ports::Ports;
 pub use prerequisites::{find_program, has_programs, not_tested};
 pub use process::{Process, Signal, describe, fails, signal, succeeds};
+pub use quoit_jepsen::s3_server as s3;
 pub use up::{Up, http_get};
 pub use waiting::{Attempt, LIMIT, until, until_async, wanted};

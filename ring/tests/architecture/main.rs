@@ -50,7 +50,11 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
     ),
     ("quoit-volumes", "client/volumes", &["quoit-ring", "quoit-protocol", "quoit-objects"]),
     ("quoit-nbd", "client/nbd", &["quoit-client", "quoit-cli", "quoit-volumes"]),
-    ("quoit-sandbox", "client/sandbox", &["quoit-ring", "quoit-client", "quoit-node"]),
+    (
+        "quoit-sandbox",
+        "client/sandbox",
+        &["quoit-ring", "quoit-client", "quoit-node", "quoit-jepsen"],
+    ),
     ("quoit-core", "node/core", &["quoit-ring", "quoit-storage", "quoit-items", "quoit-protocol"]),
     (
         "quoit-certificates",
@@ -140,7 +144,6 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
             "quoit-client",
             "quoit-volumes",
             "quoit-planted",
-            "quoit-sandbox",
         ],
     ),
     (

@@ -6,10 +6,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quoit_sandbox::s3::{ACCESS_KEY, Server};
 use serde_json::Value as Json;
 
 use crate::cluster::{Cluster, ClusterError, Program, file};
+use crate::s3_server::{ACCESS_KEY, Server};
 use crate::stories::up::Up;
 use crate::stories::{COMMAND_TIMEOUT, STEP_TIMEOUT, wrong};
 
