@@ -74,11 +74,26 @@ async fn an_addition_returns_the_sum_and_counts_once_when_it_is_repeated() {
     let began_ms = u64::try_from(began.expect("the clock is right").as_millis());
     let began = quoit_ring::HybridTime::at(quoit_ring::WallTime(began_ms.expect("it is a time")));
     let repeats = format!("{:032x}{:016x}", 1, began.0);
-    let (path, repeated) =
-        ("/v1/tables/additions/keys/seats/add", [JSON, ("quoit-repeats", repeats.as_str())]);
-    for _ in 0..2 {
-        assert_eq!(nodes.ask("POST", path, &repeated, b"5").await.body, "5");
-    }
+    let repeated = [JSON, ("quoit-repeats", repeats.as_str())];
+    // If a replica is behind, the repetition writes the state again. Then it is done too, but may not know its sum.
+    let mut key_count = 0;
+    quoit_sandbox::until_async("a repetition returns the sum", async || {
+        key_count += 1;
+        let key = format!("/v1/tables/additions/keys/seats{key_count}");
+        let path = format!("{key}/add");
+        let mut has_sums = true;
+        for _ in 0..2 {
+            let added = nodes.ask("POST", &path, &repeated, b"5").await;
+            assert!(
+                matches!((added.status, &added.body[..]), (200, b"5") | (204, b"")),
+                "{added:?}"
+            );
+            has_sums &= added.status == 200;
+        }
+        assert_eq!(nodes.ask("GET", &key, &[], b"").await.body, "5");
+        has_sums
+    })
+    .await;
 
     assert_eq!(nodes.ask("PUT", KEY, &[], b"forty").await.status, 204);
     let tag = nodes.ask("GET", KEY, &[], b"").await.header("etag").to_owned();
