@@ -58,3 +58,21 @@ fn slow_tests_are_only_in_programs_whose_slow_tests_ci_runs() {
         }
     }
 }
+
+#[test]
+fn packages_that_use_debug_assertions_have_them() {
+    let workspace = crate::manifest("");
+    for (package, folder, _) in crate::ARROWS {
+        let profile = workspace["profile"]["dev"]["package"].get(package);
+        let has_them = profile.and_then(|it| it.get("debug-assertions")?.as_bool()) == Some(true);
+        for path in crate::rust_files(&crate::top().join(folder).join("src")) {
+            // A method of clap has this name too.
+            let text = crate::read(&path).replace(".debug_assert()", "");
+            assert!(
+                has_them || !text.contains("debug_assert"),
+                "{}: use assert!, or turn debug-assertions on for {package} in Cargo.toml",
+                path.display(),
+            );
+        }
+    }
+}
