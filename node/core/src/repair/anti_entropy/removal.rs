@@ -1,8 +1,12 @@
 //! Keeps two replicas from giving up damaged blocks of one virtual node together. Each would rely on the other for its refill.
 //!
-//! A replica gives blocks up only after comparisons with all others, and announces its wish in these comparisons. A peer with the same
-//! wish either has decided already, and refuses the comparison, or no longer counts the comparisons that it has begun so far. So only
-//! the replica that has asked last can go on. Once it has, it distrusts the virtual node, and the peer waits for the refill.
+//! Before a replica gives blocks up, it compares itself with all other replicas, and names the damaged virtual nodes in these
+//! comparisons. A peer with damage in one of these virtual nodes reacts in one of two ways:
+//!
+//! - If the peer has already decided to give up its blocks, it refuses the comparison.
+//! - Otherwise the peer pauses, and must then repeat its own comparisons.
+//!
+//! So only one of the two goes on. That replica then distrusts the virtual node, and the other one waits for its refill.
 
 use std::collections::BTreeSet;
 
