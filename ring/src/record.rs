@@ -376,7 +376,15 @@ impl ClusterRecord {
         vnode: VnodeIndex,
         placement: impl Into<Placement>,
     ) -> bool {
-        self.primaries(vnode, placement).any(|primary| primary == node)
+        let placement = placement.into();
+        let row = &self.owners[vnode.0 as usize];
+        // Repair asks this for all virtual nodes, so the usual case has a short way.
+        match placement.replicas().and_then(|count| row.get(..count.into())) {
+            Some(first) if !self.is_separate() && self.seat_of_placement(placement).is_none() => {
+                first.iter().any(|index| self.members[usize::from(*index)].id == node)
+            }
+            _ => self.primaries(vnode, placement).any(|primary| primary == node),
+        }
     }
 
     /// Both lists of replicas for tables with this placement, if the virtual node is in a joint configuration. `None` if it is

@@ -198,18 +198,12 @@ fn decode_parts(input: &mut Bytes, has_base: bool) -> Option<SiblingSet> {
         return None;
     }
     let entry_count = usize::from(input.try_get_u16_le().ok()?);
-    if input.len() < entry_count * 16 {
-        return None;
-    }
-    let mut vector = VersionVector::default();
-    vector.raise_base(base);
-    for _ in 0..entry_count {
-        let (actor, time) = (Actor(input.get_u64_le()), HybridTime(input.get_u64_le()));
-        if time <= base || vector.entries().last().is_some_and(|(last, _)| *last >= actor) {
-            return None;
-        }
-        vector.add(Dot { time, actor });
-    }
+    let (numbers, _) = input.get(..entry_count * 16)?.as_chunks();
+    let entries = numbers.as_chunks().0.iter().map(|&[actor, time]| {
+        (Actor(u64::from_le_bytes(actor)), HybridTime(u64::from_le_bytes(time)))
+    });
+    let vector = VersionVector::from_parts(base, entries)?;
+    input.advance(entry_count * 16);
     let version_count = usize::from(input.try_get_u16_le().ok()?);
     if input.len() < version_count * 17 {
         return None;

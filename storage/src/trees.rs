@@ -11,7 +11,7 @@ use std::hash::Hasher;
 use merkle_light::hash::Algorithm;
 use merkle_light::merkle::MerkleTree;
 use quoit_ring::{HybridTime, Placement, VnodeCount, VnodeIndex};
-use siphasher::sip128::{Hasher128, SipHasher13};
+use siphasher::sip128::SipHasher13;
 
 use crate::digest::{Digests, LEAVES, leaves_of};
 
@@ -111,19 +111,15 @@ type TreeNode = [u8; 8];
 /// difference between replicas from anti-entropy, until the next read of these pairs.
 #[derive(Clone, Default)]
 struct TreeHasher {
-    sip: SipHasher13,
+    input: Vec<u8>,
     /// The children that were hashed last (of a leaf: only the left one), and their hash. In a virtual node with few
     /// keys, most nodes equal their neighbour.
-    last: Option<((TreeNode, Option<TreeNode>), TreeNode)>,
+    last: Option<(u64, Option<u64>, TreeNode)>,
 }
 
 impl TreeHasher {
+    #[inline(never)]
     fn hash_children(&mut self, left: TreeNode, right: Option<TreeNode>) -> TreeNode {
-        if let Some((children, hash)) = self.last
-            && children == (left, right)
-        {
-            return hash;
-        }
         // As the library does it: leaves begin with 0, and nodes above them with 1.
         self.write(&[u8::from(right.is_some())]);
         self.write(&left);
@@ -131,18 +127,18 @@ impl TreeHasher {
             self.write(&right);
         }
         let hash = self.hash();
-        self.last = Some(((left, right), hash));
+        self.last = Some((u64::from_le_bytes(left), right.map(u64::from_le_bytes), hash));
         hash
     }
 }
 
 impl Hasher for TreeHasher {
     fn finish(&self) -> u64 {
-        self.sip.finish128().h1
+        SipHasher13::new().hash(&self.input).h1
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        self.sip.write(bytes);
+        self.input.extend_from_slice(bytes);
     }
 }
 
@@ -152,15 +148,22 @@ impl Algorithm<TreeNode> for TreeHasher {
     }
 
     fn reset(&mut self) {
-        self.sip = SipHasher13::new();
+        self.input.clear();
     }
 
     fn leaf(&mut self, leaf: TreeNode) -> TreeNode {
-        self.hash_children(leaf, None)
+        match self.last {
+            Some((last, None, hash)) if last == u64::from_le_bytes(leaf) => hash,
+            _ => self.hash_children(leaf, None),
+        }
     }
 
     fn node(&mut self, left: TreeNode, right: TreeNode) -> TreeNode {
-        self.hash_children(left, Some(right))
+        let (one, two) = (u64::from_le_bytes(left), u64::from_le_bytes(right));
+        match self.last {
+            Some((first, Some(second), hash)) if first == one && second == two => hash,
+            _ => self.hash_children(left, Some(right)),
+        }
     }
 }
 
@@ -207,6 +210,22 @@ mod tests {
                 assert_eq!(differ, expected, "virtual node {} depth {depth}", vnode.0);
             }
         }
+    }
+
+    #[test]
+    fn the_hashes_are_those_that_earlier_releases_send() {
+        let hash = |kind: u8, children: &[u64]| {
+            let mut sip = SipHasher13::new();
+            sip.write(&[kind]);
+            children.iter().for_each(|child| sip.write(&child.to_le_bytes()));
+            siphasher::sip128::Hasher128::finish128(&sip).h1
+        };
+        let leaves = vec![0, 0, 0, 0, 0, 7, 7, 7];
+        let mut level: Vec<u64> = leaves.iter().map(|leaf| hash(0, &[*leaf])).collect();
+        while level.len() > 1 {
+            level = level.chunks(2).map(|pair| hash(1, pair)).collect();
+        }
+        assert_eq!(Tree::build((ALL, 1), leaves).nodes.root(), level[0].to_le_bytes());
     }
 
     #[test]

@@ -56,6 +56,17 @@ impl VersionVector {
         vector
     }
 
+    /// Creates a vector from its parts; `None` unless the entries ascend by actor and are all above the base.
+    pub(crate) fn from_parts(
+        base: HybridTime,
+        entries: impl Iterator<Item = (Actor, HybridTime)>,
+    ) -> Option<Self> {
+        let vector = Self { base, entries: entries.collect() };
+        let is_valid = vector.entries.is_sorted_by(|one, next| one.0 < next.0)
+            && vector.entries.iter().all(|(_, time)| *time > base);
+        is_valid.then_some(vector)
+    }
+
     /// The time up to which every dot is claimed, of any actor.
     pub fn base(&self) -> HybridTime {
         self.base

@@ -7,7 +7,8 @@ use std::collections::BinaryHeap;
 struct Entry<E> {
     at_us: u64,
     sequence: u64,
-    event: E,
+    /// Events are large, and the heap moves its entries often.
+    event: Box<E>,
 }
 
 impl<E> Entry<E> {
@@ -48,7 +49,7 @@ impl<E> Queue<E> {
     }
 
     pub(crate) fn push(&mut self, at_us: u64, event: E) {
-        self.heap.push(Reverse(Entry { at_us, sequence: self.next, event }));
+        self.heap.push(Reverse(Entry { at_us, sequence: self.next, event: Box::new(event) }));
         self.next += 1;
     }
 
@@ -58,6 +59,6 @@ impl<E> Queue<E> {
     }
 
     pub(crate) fn pop(&mut self) -> Option<(u64, E)> {
-        self.heap.pop().map(|Reverse(entry)| (entry.at_us, entry.event))
+        self.heap.pop().map(|Reverse(entry)| (entry.at_us, *entry.event))
     }
 }

@@ -187,6 +187,9 @@ fn take_figures(input: &mut &[u8]) -> Option<Vec<(u32, TableFigures)>> {
 
 /// The leaves that are not zero, with their indices.
 fn held_leaves(leaves: &[u64]) -> Vec<(u16, u64)> {
-    let numbered = (0..=u16::MAX).zip(leaves.iter().copied());
+    const EMPTY: [u64; 64] = [0; 64];
+    let blocks = (0..=u16::MAX).step_by(EMPTY.len()).zip(leaves.chunks(EMPTY.len()));
+    let used = blocks.filter(|(_, block)| **block != EMPTY);
+    let numbered = used.flat_map(|(first, block)| (first..=u16::MAX).zip(block.iter().copied()));
     numbered.filter(|(_, leaf)| *leaf != 0).collect()
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use super::state::{Keep, Random};
 
 pub(super) const SECTOR_BYTES: u64 = 512;
@@ -16,8 +18,8 @@ const ZEROS: Sector = [0; SECTOR_BYTES as usize];
 /// A sector that was written since the last sync.
 #[derive(Debug, Clone)]
 struct Unsynced {
-    /// Earlier contents; the first one is durable.
-    versions: Vec<Sector>,
+    /// Earlier contents; the first one is durable. `None` stands for zeros.
+    versions: SmallVec<[Option<Box<Sector>>; 2]>,
     /// A sync has failed. The sector looks written, but no later sync makes it durable unless it is written again.
     abandoned: bool,
 }
@@ -68,13 +70,15 @@ impl FileState {
             let start = index * SECTOR_BYTES;
             let from = start.max(offset);
             let to = (start + SECTOR_BYTES).min(end);
-            let sector = self.sectors.entry(index).or_insert_with(|| Box::new(ZEROS));
+            let mut before = None;
+            let sector = self.sectors.entry(index).and_modify(|it| before = Some(it.clone()));
+            let sector = sector.or_insert_with(|| Box::new(ZEROS));
             let unsynced = self
                 .unsynced
                 .entry(index)
-                .or_insert_with(|| Unsynced { versions: Vec::new(), abandoned: false });
+                .or_insert_with(|| Unsynced { versions: SmallVec::new(), abandoned: false });
             unsynced.abandoned = false;
-            unsynced.versions.push(**sector);
+            unsynced.versions.push(before);
             if unsynced.versions.len() > VERSIONS_MAX {
                 unsynced.versions.remove(1);
             }
@@ -98,7 +102,7 @@ impl FileState {
     }
 
     pub(super) fn crash(&mut self, keep: Keep, random: &mut Random) {
-        for (index, unsynced) in std::mem::take(&mut self.unsynced) {
+        for (index, mut unsynced) in std::mem::take(&mut self.unsynced) {
             if !unsynced.abandoned && keep.draw(random) {
                 continue;
             }
@@ -107,7 +111,10 @@ impl FileState {
                 Keep::Some if !unsynced.abandoned => random.below(versions),
                 _ => 0,
             };
-            self.sectors.insert(index, Box::new(unsynced.versions[choice as usize]));
+            match unsynced.versions.swap_remove(choice as usize) {
+                Some(sector) => self.sectors.insert(index, sector),
+                None => self.sectors.remove(&index),
+            };
         }
         if self.length != self.durable_length && !keep.draw(random) {
             self.set_length(self.durable_length);
@@ -124,7 +131,7 @@ impl FileState {
             change(&mut sector[inside]);
             if let Some(unsynced) = self.unsynced.get_mut(&index) {
                 for version in &mut unsynced.versions {
-                    change(&mut version[inside]);
+                    change(&mut version.get_or_insert_with(|| Box::new(ZEROS))[inside]);
                 }
             }
         }
