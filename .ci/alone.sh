@@ -4,8 +4,7 @@
 #   the workspace, other packages turn on features of dependencies, and hide those that a package fails to name;
 # - the comparison and the fuzz targets, which are workspaces of their own.
 #
-# The comparison needs protoc (Debian: protobuf-compiler and libprotobuf-dev), and the fuzz targets a C++ compiler.
-# What cannot be built for lack of these is named in the last line.
+# The comparison needs protoc (Debian: protobuf-compiler and libprotobuf-dev).
 set -euo pipefail
 top="$(cd "$(dirname "$0")/.." && pwd)"
 cd "$top"
@@ -22,7 +21,8 @@ for member in "${members[@]}"; do
     read -r package folder <<<"$member"
     if ! grep -qx 'publish = false' "$folder/Cargo.toml"; then
         echo "$package alone"
-        cargo check --quiet --locked --package "$package" --package quoit-features --no-default-features
+        # As in the step `lints`, so that a package is compiled again only if its dependencies have other features.
+        cargo clippy --quiet --locked --package "$package" --package quoit-features -- -D warnings
     fi
 done
 
@@ -48,17 +48,15 @@ cp Cargo.lock "$scratch"
 echo "a program with the client library alone"
 cargo check --quiet --offline --manifest-path "$scratch/Cargo.toml"
 
-result="all compile"
-# Checks a workspace, if the program that it needs is installed.
 check() {
     echo "$1"
     cargo fmt --manifest-path "$1/Cargo.toml" --check
-    if command -v "$2" >/dev/null; then
-        cargo check --quiet --locked --manifest-path "$1/Cargo.toml"
-    else
-        result+="; NOT CHECKED HERE: $1, because $2 is not installed"
-    fi
+    cargo check --quiet --locked --manifest-path "$1/Cargo.toml"
 }
-check client/cli/compare protoc
-check node/fuzz c++
-echo "$result"
+# Nothing is linked, so libFuzzer itself need not be compiled.
+CUSTOM_LIBFUZZER_PATH="$top/libfuzzer.a" check node/fuzz
+if command -v protoc >/dev/null; then
+    check client/cli/compare
+else
+    echo "NOT CHECKED HERE: the comparison, because protoc is not installed"
+fi

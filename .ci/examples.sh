@@ -8,8 +8,8 @@ cd "$(dirname "$0")/.."
 
 built="${1:-}"
 if [ -z "$built" ]; then
-    cargo build --workspace --profile checked --bins --examples
-    built="${CARGO_TARGET_DIR:-target}/checked"
+    .ci/checked build --bins --examples
+    built="${CARGO_TARGET_DIR:-target}/checked/debug"
 fi
 program="$built/quoit"
 source .ci/sdks.sh

@@ -25,7 +25,7 @@ done
 "$tools/bin/ruff" format --no-cache --check .ci
 "$tools/bin/ruff" check --no-cache .ci
 "$tools/bin/mypy" --cache-dir "$tools/cache" --strict .ci/backups .ci/mirror.py
-"$tools/bin/shellcheck" --external-sources .ci/run .ci/*.sh node/guided-build node/systemd/debian/build \
+"$tools/bin/shellcheck" --external-sources .ci/run .ci/checked .ci/*.sh .cargo/plain-tests node/guided-build node/systemd/debian/build \
     node/containers/build simulations/planted/rustc-wrapper
 
 source .ci/sdks.sh

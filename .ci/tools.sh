@@ -15,8 +15,6 @@ hash ip nft curl || missing+=(iproute2 nftables curl)
 { hash protoc && [ -e /usr/include/google/protobuf/descriptor.proto ]; } || missing+=(protobuf-compiler libprotobuf-dev)
 # Real clients of NBD judge the volumes.
 hash qemu-img nbdcopy fio e2fsck || missing+=(qemu-utils libnbd-bin fio e2fsprogs)
-# libFuzzer is written in C++.
-hash c++ || missing+=(g++)
 # The linters of the scripts and schemathesis are installed into virtual environments.
 python3 -c 'import ensurepip' || missing+=(python3-venv)
 # An example for the DynamoDB endpoint is written in JavaScript.

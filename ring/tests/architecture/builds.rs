@@ -76,3 +76,28 @@ fn packages_that_use_debug_assertions_have_them() {
         }
     }
 }
+
+/// Looking for examples takes seconds for each package, so those without any have `doctest = false`.
+#[test]
+fn packages_with_examples_in_their_documentation_test_them() {
+    for (_, folder, _) in crate::ARROWS {
+        let manifest = crate::manifest(folder);
+        if manifest.get("lib").and_then(|it| it.get("doctest")?.as_bool()) != Some(false) {
+            continue;
+        }
+        for path in crate::rust_files(&crate::top().join(folder).join("src")) {
+            let text = crate::read(&path);
+            let fences = text.lines().filter_map(|line| {
+                let line = line.trim();
+                line.strip_prefix("///").or(line.strip_prefix("//!"))?.trim().strip_prefix("```")
+            });
+            let mut languages = fences.step_by(2);
+            assert!(
+                languages.all(|it| ["console", "json", "text", "toml"].contains(&it))
+                    && !text.contains("doc = include_str!"),
+                "{}: remove `doctest = false` from its Cargo.toml",
+                path.display(),
+            );
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! The faulty copy of the workspace, and how it is built.
 //!
-//! The sources are in `target/planted/workspace`, and the programs in `target/planted/checked` or `release`. A faulty
+//! The sources are in `target/planted/workspace`, and the programs in `target/planted/debug` or `release`. A faulty
 //! file never replaces a real one, although both builds share their compiled dependencies:
 //!
 //! - Cargo keeps intermediate files in its *build directory*, and that of the real workspace is used. Finished programs
@@ -118,7 +118,7 @@ impl FaultyCopy {
         Ok(Self { folder, build_directory, wrapper, _lock: lock })
     }
 
-    /// Builds a program, for release if the calling program was built for release, and otherwise with the profile `checked`.
+    /// Builds a program, for release if the calling program was built for release, and otherwise as `.ci/checked` does.
     /// Returns its path.
     ///
     /// # Errors
@@ -147,7 +147,12 @@ impl FaultyCopy {
         // builds select as `cargo test --workspace` does: all packages, and a test, so that the features for tests count.
         // Release builds are usually made for one package.
         match (cfg!(debug_assertions), program) {
-            (true, _) => command.args(["--profile=checked", "--workspace", "--test", EMPTY_TEST.0]),
+            (true, _) => command.args([
+                "--config=.cargo/checked.toml",
+                "--workspace",
+                "--test",
+                EMPTY_TEST.0,
+            ]),
             (false, Some(it)) if tests.is_empty() => {
                 command.args(["--release", "-p", it.package()])
             }
