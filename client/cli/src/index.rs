@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::query::QueryArguments;
 use crate::failure::{CommandError, one_line};
-use crate::output::{Output, confirm_on_terminal, note};
+use crate::output::{Output, note};
 use crate::progress::Lines;
 use crate::render::Grid;
 use crate::{command, tables};
@@ -37,13 +37,7 @@ enum Action {
         table: Option<String>,
     },
     /// Drop an index. The items stay.
-    Drop {
-        #[command(flatten)]
-        index: NamedIndex,
-        /// Do not ask for confirmation on a terminal.
-        #[arg(long)]
-        yes: bool,
-    },
+    Drop(NamedIndex),
     Query(QueryArguments),
     /// Compare an index with its table. The exit code is 1 if entries are missing, surplus or wrong.
     ///
@@ -95,7 +89,7 @@ pub(crate) async fn run(
     match &arguments.action {
         Action::Create(arguments) => create(client, arguments, output.of_change()).await,
         Action::List { table } => list(client, table.as_deref(), output).await,
-        Action::Drop { index, yes } => drop_index(client, index, *yes, output.of_change()).await,
+        Action::Drop(index) => drop_index(client, index, output.of_change()).await,
         Action::Query(arguments) => query::run(client, arguments, output).await,
         Action::Verify(index) => verify::run(&index.find(client).await?, output).await,
     }
@@ -176,14 +170,9 @@ async fn wait(client: &Client, table: &str, name: &str) -> Result<(), CommandErr
 async fn drop_index(
     client: &Client,
     index: &NamedIndex,
-    yes: bool,
     output: Output,
 ) -> Result<(), CommandError> {
     let table = tables::find(client, &index.table).await?;
-    if !yes && table.definition().index(&index.name).is_some() {
-        let loss = "queries of this index will fail until it is created and built again";
-        confirm_on_terminal(loss, &index.name)?;
-    }
     client.change_tracking(table.name(), [TrackingChange::DropIndex(index.name.clone())]).await?;
     if output.is_json() {
         return output.json(&json!({ "table": index.table, "dropped": index.name }));

@@ -107,17 +107,6 @@ pub fn confirm(question: &str, expected: &str) -> Option<bool> {
     Some(read.is_ok() && line.trim() == expected)
 }
 
-/// Says what a step destroys, and has the user type `name`. Scripts take the step without a confirmation, so nothing is asked unless
-/// standard input and standard error are terminals.
-pub(crate) fn confirm_on_terminal(loss: &str, name: &str) -> Result<(), CommandError> {
-    let question = format!("{loss}; type `{name}` to continue:");
-    if io::stderr().is_terminal() && confirm(&question, name) == Some(false) {
-        let text = format!("nothing was changed: the name that was typed is not {name}");
-        return Err(CommandError::BadInput(text));
-    }
-    Ok(())
-}
-
 /// Prints a line to standard output, and ignores errors: for commands that continue if nobody reads their
 /// output.
 pub fn say(text: &str) {

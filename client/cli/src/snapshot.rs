@@ -22,7 +22,7 @@ use self::gaps::{Gaps, gap_text, part_gaps};
 use crate::clock;
 use crate::command;
 use crate::failure::CommandError;
-use crate::output::{Output, confirm_on_terminal, note};
+use crate::output::{Output, note};
 use crate::render::Grid;
 
 /// Timeout of a node's answer. It does not limit how long a snapshot may take, because nodes answer before
@@ -57,9 +57,6 @@ enum Action {
     Delete {
         /// The snapshot's name.
         name: String,
-        /// Do not ask for confirmation on a terminal.
-        #[arg(long)]
-        yes: bool,
     },
 }
 
@@ -73,7 +70,7 @@ pub(crate) async fn run(
             create(client, name, *allow_missing, output.of_change()).await
         }
         Action::List => list(client, output).await,
-        Action::Delete { name, yes } => delete(client, name, *yes, output.of_change()).await,
+        Action::Delete { name } => delete(client, name, output.of_change()).await,
     }
 }
 
@@ -459,12 +456,7 @@ fn info_json(node: NodeId, info: &SnapshotInfo) -> Value {
     })
 }
 
-async fn delete(
-    client: &Client,
-    name: &str,
-    yes: bool,
-    output: Output,
-) -> Result<(), CommandError> {
+async fn delete(client: &Client, name: &str, output: Output) -> Result<(), CommandError> {
     let existing = Answers::ask(client, members(client), &SnapshotAction::List).await;
     let found: Vec<NodeId> = existing.named(name).into_keys().collect();
     if found.is_empty() && existing.silent.is_empty() {
@@ -472,13 +464,6 @@ async fn delete(
             "no node has a snapshot {name}; `{quoit} snapshot list` shows those that there are",
             quoit = command::client()
         )));
-    }
-    if !yes && !found.is_empty() {
-        let nodes = list_text(&found);
-        confirm_on_terminal(
-            &format!("the snapshot {name} on {nodes} will be lost for good"),
-            name,
-        )?;
     }
     let action = SnapshotAction::Delete { name: name.to_owned() };
     let deleted = Answers::ask(client, found, &action).await;

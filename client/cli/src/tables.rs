@@ -98,9 +98,6 @@ struct AlterArguments {
     feed: FeedArguments,
     #[command(flatten)]
     quota: QuotaArguments,
-    /// With --feed discard: do not ask for confirmation on a terminal.
-    #[arg(long)]
-    yes: bool,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
     #[arg(long, hide = true)]
     policy: Option<String>,
@@ -226,7 +223,7 @@ async fn alter(
         return stage_replicas(client, name, replicas.into(), output).await;
     }
     let record = if let Some(change) = arguments.feed.change()? {
-        feeds::alter(client, name, change, arguments.yes).await?;
+        feeds::alter(client, name, change).await?;
         client.record()
     } else if arguments.alters_expiry_attribute() {
         schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
@@ -511,7 +508,6 @@ mod tests {
             write: None,
             ttl: None,
             replication: None,
-            yes: false,
             policy: None,
             sloppy: false,
             ttl_attribute: None,

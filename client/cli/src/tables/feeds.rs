@@ -8,7 +8,6 @@ use quoit_ring::Table;
 
 use crate::duration::{TimeToLive, compact};
 use crate::failure::{CommandError, one_line};
-use crate::output::confirm_on_terminal;
 use crate::progress::Lines;
 use crate::render::Grid;
 
@@ -62,13 +61,7 @@ pub(super) async fn alter(
     client: &Client,
     name: &str,
     change: TrackingChange,
-    yes: bool,
 ) -> Result<(), CommandError> {
-    let is_tracked = client.record().table(&stored_name(name)).is_some_and(Table::is_tracked);
-    if !yes && is_tracked && matches!(change, TrackingChange::DiscardEvents) {
-        let loss = "all events of this table will be lost for good, and its indexes will answer no query until they are built anew";
-        confirm_on_terminal(loss, name)?;
-    }
     let name = stored_name(name);
     let awaited = match change {
         TrackingChange::DisableFeed | TrackingChange::DiscardEvents => Awaited::EndOfFeed,
