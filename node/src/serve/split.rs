@@ -71,11 +71,12 @@ impl SplitCheck {
         if shortages.is_empty() { Ok(()) } else { Err(shortages.join("; ")) }
     }
 
-    /// What the other members say that they lack for `count` shards. Members of earlier releases cannot check themselves, and the
-    /// core refuses a split while a member is down.
+    /// Why not all other members confirm that they can run `count` shards.
     pub(super) async fn objections(&self, count: ShardCount) -> Option<String> {
         let deadline = Instant::now() + OTHERS_TIMEOUT;
-        let client = timeout_at(deadline, self.gateway.connect()).await.ok()?;
+        let Ok(client) = timeout_at(deadline, self.gateway.connect()).await else {
+            return Some("the other members cannot be asked now: try again".to_owned());
+        };
         let record = client.record();
         let members = record.members.iter().map(|member| member.id);
         let others = members.filter(|it| *it != self.config.node.id && !record.is_dead(*it));
@@ -86,7 +87,8 @@ impl SplitCheck {
                     Ok(Err(MembersError::Refused { code: FailureCode::Invalid, message })) => {
                         Some(format!("{node}: {message}"))
                     }
-                    _ => None,
+                    Ok(Ok(_)) => None,
+                    _ => Some(format!("{node} has not confirmed: start, upgrade or remove {node}")),
                 }
             }
         });

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quoit_client::{Context, blocking};
 use quoit_protocol::members::MembersChange;
-use quoit_ring::ShardCount;
-use quoit_sandbox::{Up, describe, until};
+use quoit_ring::{NodeId, ShardCount};
+use quoit_sandbox::{Signal, Up, describe, until};
 
 use crate::backup::{carry, fill, held};
 use crate::cluster;
@@ -194,6 +194,20 @@ fn a_split_is_refused_until_the_member_can_start_again_and_copies_no_log() {
             bytes.len() <= 2 << 20 && !String::from_utf8_lossy(&bytes).contains("before the split")
         );
     }
+}
+
+#[test]
+fn a_silent_member_has_not_confirmed_a_split() {
+    let up = cluster().start();
+    let runtime = tokio::runtime::Runtime::new().expect("it starts");
+    let client = runtime.block_on(up.client_async());
+    up.signal("n3", Signal::STOP);
+    let split =
+        client.change_members(Some(NodeId(1)), MembersChange::Shards(ShardCount::at_most(2)));
+    let refusal = runtime.block_on(split).expect_err("it is refused").to_string();
+    up.signal("n3", Signal::CONT);
+    assert!(refusal.contains("n3 has not confirmed"), "{refusal}");
+    up.stop();
 }
 
 /// Asks for a split as the command of an earlier release does: without asking the members first.
