@@ -138,8 +138,21 @@ impl Client {
         Ok(record)
     }
 
-    /// As [`Client::alter_table`]. Also returns the members that have not confirmed a new time to live.
-    #[doc(hidden)]
+    /// As [`Client::alter_table`]. Also returns the members that have not confirmed a new time to live. If there is none,
+    /// no later write gets the earlier one.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_client(async |client| {
+    /// use quoit_client::{DefaultTtl, TableAlteration};
+    ///
+    /// let alteration = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
+    /// let (_, unconfirmed) = client.alter_table_and_confirm("carts", alteration).await?;
+    /// assert_eq!(unconfirmed, []);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`Client::alter_table`].
     pub async fn alter_table_and_confirm(
         &self,
         name: &str,

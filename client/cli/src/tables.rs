@@ -17,7 +17,7 @@ use quoit_admin::{
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
 };
-use quoit_ring::{ClusterRecord, Table};
+use quoit_ring::{ClusterRecord, NodeId, Table};
 use serde_json::{Value, json};
 
 use crate::command;
@@ -222,6 +222,7 @@ async fn alter(
         }
         return stage_replicas(client, name, replicas.into(), output).await;
     }
+    let mut unconfirmed = Vec::new();
     let record = if let Some(change) = arguments.feed.change()? {
         feeds::alter(client, name, change).await?;
         client.record()
@@ -231,7 +232,9 @@ async fn alter(
     } else if alteration == TableAlteration::default() {
         client.record()
     } else {
-        alter_options(client, name, alteration).await?
+        let record;
+        (record, unconfirmed) = alter_options(client, name, alteration).await?;
+        record
     };
     let Some(table) = record.table(&stored_name(name)) else {
         return Err(CommandError::Unknown(format!(
@@ -240,7 +243,11 @@ async fn alter(
         )));
     };
     if output.is_json() {
-        return output.json(&table_json(table));
+        let mut answer = table_json(table);
+        if !unconfirmed.is_empty() {
+            answer["unconfirmed"] = unconfirmed.iter().map(NodeId::to_string).collect();
+        }
+        return output.json(&answer);
     }
     let lives = table.options.ttl_ms.map_or_else(|| "for ever".to_owned(), compact);
     let lives =
@@ -253,15 +260,15 @@ async fn alter_options(
     client: &Client,
     name: &str,
     alteration: TableAlteration,
-) -> Result<Arc<ClusterRecord>, CommandError> {
+) -> Result<(Arc<ClusterRecord>, Vec<NodeId>), CommandError> {
     let (record, unconfirmed) =
         client.alter_table_and_confirm(&stored_name(name), alteration).await?;
-    for node in unconfirmed {
+    for node in &unconfirmed {
         note(&format!(
             "{node} has not confirmed the change: if it runs but is cut off, it gives new values the earlier time to live until it is back"
         ));
     }
-    Ok(record)
+    Ok((record, unconfirmed))
 }
 
 async fn drop_table(

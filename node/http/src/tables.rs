@@ -110,6 +110,9 @@ struct TableJson<'a> {
     /// Absent unless the table has a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     quota: Option<Json>,
+    /// The members that have not confirmed a change of the time to live.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unconfirmed: Vec<String>,
     /// Absent unless the request asks for it, and the client may read the table.
     #[serde(flatten)]
     size: Option<serde_json::Map<String, Json>>,
@@ -135,6 +138,7 @@ impl<'a> TableJson<'a> {
             feed: feed_json(table),
             indexes: table.indexes().iter().map(index_json).collect(),
             quota: quota_json(table),
+            unconfirmed: Vec::new(),
             size: None,
         }
     }
@@ -227,7 +231,7 @@ async fn create(
     };
     let record = record.map_err(|error| refusal(error, differs))?;
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    changed(&record, name, status)
+    Ok(response::json(status, &changed(&record, name)?))
 }
 
 async fn alter(
@@ -259,14 +263,18 @@ async fn alter(
         return Err(impossible("change the feed with a request of its own"));
     }
     check_exists(&preconditions, &known, name)?;
+    let mut unconfirmed = Vec::new();
     let record = match expiry {
         // Every node that serves this route has a DynamoDB endpoint, which corrects the expiry of the existing items.
         Some(expiry) => set_expiry_attribute(&client, name, expiry.attribute.as_deref()).await,
         None if feed.is_some() => client.change_tracking(name, feed).await,
-        None => client.alter_table(name, alteration).await,
+        None => client.alter_table_and_confirm(name, alteration).await.map(|(record, nodes)| {
+            unconfirmed.extend(nodes.iter().map(ToString::to_string));
+            record
+        }),
     };
     let record = record.map_err(|error| refusal(error, false))?;
-    changed(&record, name, StatusCode::OK)
+    Ok(response::json(StatusCode::OK, &TableJson { unconfirmed, ..changed(&record, name)? }))
 }
 
 /// The problem of a change that a node has refused. Usually a table with this name has other options (`differs`).
@@ -281,12 +289,12 @@ pub(crate) fn refusal(error: TableChangeError, differs: bool) -> Problem {
 }
 
 /// The answer to a change that has been made: the table, as the new cluster record has it.
-fn changed(record: &ClusterRecord, name: &str, status: StatusCode) -> Result<Response, Problem> {
+fn changed<'a>(record: &'a ClusterRecord, name: &str) -> Result<TableJson<'a>, Problem> {
     let Some(table) = record.table(name) else {
         let detail = "the change was made, but another client has dropped the table since";
         return Err(Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown));
     };
-    Ok(response::json(status, &TableJson::of(table)))
+    Ok(TableJson::of(table))
 }
 
 /// Checks `If-Match` and `If-None-Match`, and returns whether the table exists. Tables have no entity tags, so only

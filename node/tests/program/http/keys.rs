@@ -459,3 +459,18 @@ async fn a_fully_ready_node_finishes_a_request_in_progress_when_it_stops() {
     assert!(answer.starts_with("HTTP/1.1 20"), "{answer}");
     nodes.stop();
 }
+
+#[tokio::test]
+async fn a_change_of_the_time_to_live_names_a_member_that_may_not_know_it() {
+    let nodes = cluster().start();
+    nodes.table("t", r#"{"ttl_ms":60000}"#).await;
+    nodes.kill("n3");
+    let json = [("content-type", "application/json")];
+    let answer = until_async("the change is made", async || {
+        let answer = nodes.ask("PATCH", "/v1/tables/t", &json, br#"{"ttl_ms":null}"#).await;
+        (answer.status == 200).then(|| answer.json())
+    });
+    for answer in [answer.await, nodes.json(&["tables", "alter", "t", "--ttl", "1h"])] {
+        assert_eq!(answer["unconfirmed"].to_string(), r#"["n3"]"#);
+    }
+}
