@@ -29,6 +29,15 @@ fn write_times(up: &Up, level: Level) -> Vec<Duration> {
 }
 
 #[test]
+fn no_write_to_both_datacenters_is_faster_than_their_distance() {
+    let distance = DISTANCE / 5;
+    let up = cluster().nodes(2).datacenters(2).distance(distance).start();
+    up.run(&["tables", "create", "t"]);
+    assert!(write_times(&up, Level::All)[0] >= distance);
+    up.stop();
+}
+
+#[test]
 #[ignore = "slow: .ci/run stories"]
 fn only_writes_that_wait_for_another_datacenter_take_the_distance() {
     let up = cluster().nodes(6).datacenters(2).distance(DISTANCE).start();

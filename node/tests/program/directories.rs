@@ -213,3 +213,22 @@ fn a_known_member_without_any_of_its_disks_waits_for_them_and_loses_nothing() {
     node.stop();
     up.stop();
 }
+
+#[test]
+fn shards_are_spread_over_two_disks_and_a_failed_one_is_replaced() {
+    let launcher = cluster().nodes(1);
+    launcher.start().stop();
+    add_directories(&launcher, &["n1"], r#""b""#);
+    let up = launcher.start();
+    up.run(&["shards", "2", "--yes"]);
+    up.run(&["disks", "balance", "n1"]);
+    assert_eq!(shares(&up, 0), "1 1");
+    let lost = up.directory.join("n1/b");
+    fs::rename(&lost, launcher.path("unmounted")).expect("ours");
+    until("the directory is given up", || shares(&up, 0) == "1 1!");
+    fs::create_dir(&lost).expect("ours");
+    up.fails(&["disks", "balance", "n1"], 2, text(&lost));
+    up.run(&["disks", "replace", "n1", text(&lost), "--yes"]);
+    assert_eq!(shares(&up, 0), "1 1");
+    up.stop();
+}

@@ -1,4 +1,4 @@
-//! Buckets and ordered tables on the command line, and in snapshots and exports. All checks share one cluster.
+//! Buckets and ordered tables on the command line, and in snapshots and exports.
 
 #![allow(clippy::unwrap_used, reason = "the checks are parts of one test")]
 
@@ -50,6 +50,18 @@ fn files_are_copied_listed_and_restored_and_their_space_returns() {
     up.run(&["rm", "-r", "quoit://photos/"]);
     up.run(&["buckets", "delete", "photos"]);
     up.fails(&["ls", "quoit://photos"], 2, "no bucket \"photos\"");
+}
+
+#[test]
+fn an_object_is_listed_until_it_is_removed() {
+    let up = cluster().nodes(1).start();
+    fs::write(up.path("note"), "hello").unwrap();
+    up.run(&["buckets", "create", "notes"]);
+    up.run(&["cp", &text(up.path("note")), "quoit://notes/first"]);
+    assert!(up.run(&["ls", "quoit://notes"]).contains("first"));
+    up.run(&["rm", "quoit://notes/first"]);
+    assert_eq!(up.run(&["ls", "quoit://notes"]), "");
+    up.stop();
 }
 
 pub(super) fn text(path: PathBuf) -> String {
