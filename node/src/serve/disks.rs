@@ -138,9 +138,9 @@ impl DiskService {
             // The request is the split itself. Clients of earlier releases have asked no member before.
             if let (DisksAction::CheckSplit(count), Some(_)) = (action, &on_success)
                 && !matches!(message, ClientResponse::Failure(_))
-                && let Some(reasons) = self.split.objections(count).await
+                && let Some((code, reasons)) = self.split.objections(count).await
             {
-                message = not_done(FailureCode::Invalid, reasons).into();
+                message = not_done(code, reasons).into();
             }
             let is_refused = matches!(message, ClientResponse::Failure(_));
             let answer = match on_success.filter(|_| !is_refused) {

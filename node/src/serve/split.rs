@@ -72,10 +72,13 @@ impl SplitCheck {
     }
 
     /// Why not all other members confirm that they can run `count` shards.
-    pub(super) async fn objections(&self, count: ShardCount) -> Option<String> {
+    pub(super) async fn objections(&self, count: ShardCount) -> Option<(FailureCode, String)> {
         let deadline = Instant::now() + OTHERS_TIMEOUT;
         let Ok(client) = timeout_at(deadline, self.gateway.connect()).await else {
-            return Some("the other members cannot be asked now: try again".to_owned());
+            return Some((
+                FailureCode::Unavailable,
+                "the other members cannot be asked now: try again".to_owned(),
+            ));
         };
         let record = client.record();
         let members = record.members.iter().map(|member| member.id);
@@ -85,16 +88,22 @@ impl SplitCheck {
             async move {
                 match check.await {
                     Ok(Err(MembersError::Refused { code: FailureCode::Invalid, message })) => {
-                        Some(format!("{node}: {message}"))
+                        Some((true, format!("{node}: {message}")))
                     }
                     Ok(Ok(_)) => None,
-                    _ => Some(format!("{node} has not confirmed: start, upgrade or remove {node}")),
+                    _ => Some((
+                        false,
+                        format!("{node} has not confirmed: start, upgrade or remove {node}"),
+                    )),
                 }
             }
         });
-        let reasons = Vec::from_iter(join_all(asked).await.into_iter().flatten());
+        let (objects, reasons): (Vec<_>, Vec<_>) =
+            join_all(asked).await.into_iter().flatten().unzip();
+        let code =
+            if objects.contains(&true) { FailureCode::Invalid } else { FailureCode::Unavailable };
         tokio::spawn(async move { client.close().await });
-        (!reasons.is_empty()).then(|| reasons.join("; "))
+        (!reasons.is_empty()).then(|| (code, reasons.join("; ")))
     }
 
     /// Reads and checks the configuration and the certificates, as the start after the split will.
