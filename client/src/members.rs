@@ -8,11 +8,12 @@ use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
 use quoit_protocol::backup::{AskBackups, BackupAnswer, BackupQuestion, ChangeBackups};
 use quoit_protocol::disks::{AskDisks, Disks, DisksAction};
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
-use quoit_ring::NodeId;
 use quoit_ring::backup::BackupChange;
+use quoit_ring::{ClusterRecord, NodeId};
 use quoit_session::{OperationError, Trail};
 
 use crate::Client;
+use crate::rules::Followers;
 
 /// Why a request about the members failed.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -96,15 +97,25 @@ impl Client {
         Ok(*self.ask(Some(node), AskBackups { question }).await.ok_or(MembersError::Closed)??)
     }
 
-    /// Changes the schedule of backups through this node. Returns once the change is decided.
+    /// Changes the schedule of backups through this node. Returns once no node deletes backups by the earlier one.
     #[doc(hidden)]
     pub async fn change_backups(
         &self,
         node: NodeId,
         change: BackupChange,
     ) -> Result<BackupAnswer, MembersError> {
+        let ends_rule = !matches!(change, BackupChange::Request);
         let request = ChangeBackups { change: Box::new(change), deadline_ms: 0 };
-        Ok(*self.ask(Some(node), request).await.ok_or(MembersError::Closed)??)
+        let answer = *self.ask(Some(node), request).await.ok_or(MembersError::Closed)??;
+        if ends_rule {
+            // The change has left the members as they were.
+            let record =
+                ClusterRecord { epoch: answer.epoch, ..ClusterRecord::clone(&self.record()) };
+            if !Followers::of(self, &record).outlast_leases(Followers::are_all).await {
+                return Err(MembersError::Unknown { trail: Trail::default() });
+            }
+        }
+        Ok(answer)
     }
 }
 

@@ -75,6 +75,8 @@ pub(crate) struct Step<'a> {
     pub(crate) spool: &'a dyn Spool,
     pub(crate) record: &'a ClusterRecord,
     pub(crate) keep_seconds: u64,
+    /// Whether `keep_seconds` certainly still holds at this moment.
+    pub(crate) is_in_force: &'a dyn Fn() -> bool,
 }
 
 impl Agent {
@@ -88,9 +90,28 @@ impl Agent {
         }
     }
 
-    /// Uploads the oldest pending part, if there is one. After [`BackupError::Snapshot`], this part is not tried again.
+    /// Uploads the oldest pending part, if there is one. After [`BackupError::Snapshot`], this part is not tried again. Neither is
+    /// one that the bucket refuses before and after it has taken a later part.
     pub(crate) fn upload(&self, step: Step<'_>, meter: Meter<'_>) -> Result<(), BackupError> {
-        let Some(&time) = step.spool.pending()?.first() else { return Ok(()) };
+        let pending = step.spool.pending()?;
+        let Some((&oldest, later)) = pending.split_first() else { return Ok(()) };
+        let uploaded = self.upload_one(oldest, step, meter);
+        let Some(&newest) = later.last().filter(|_| is_refused(&uploaded)) else { return uploaded };
+        // The bucket may refuse a single object for good, which later parts no longer have.
+        self.upload_one(newest, step, meter)?;
+        let again = self.upload_one(oldest, step, meter);
+        if is_refused(&again) {
+            step.spool.discard(oldest)?;
+        }
+        again
+    }
+
+    fn upload_one(
+        &self,
+        time: BackupTime,
+        step: Step<'_>,
+        meter: Meter<'_>,
+    ) -> Result<(), BackupError> {
         let uploaded = step.spool.open(time).and_then(|(part, folder)| {
             // The data directory may have belonged to a former member or cluster.
             let is_own = part.node == self.node && part.record.ring_key == step.record.ring_key;
@@ -161,6 +182,10 @@ impl Agent {
         let is_former = record.layout.as_ref().is_some_and(|it| it.former.contains(&node));
         node == self.node || (is_former && first.is_some_and(|first| first.id == self.node))
     }
+}
+
+fn is_refused(result: &Result<(), BackupError>) -> bool {
+    matches!(result, Err(BackupError::Denied { .. } | BackupError::Unavailable { .. }))
 }
 
 /// Gives up pending parts to free the disk, and returns their times. The newest one stays as long as it takes no space.
@@ -257,7 +282,8 @@ impl NodeFolder<'_> {
         let mut kept = BTreeSet::new();
         for time in self.step.series.times(self.node)? {
             let backup = name_of(time);
-            if retention.is_expired(time) && self.delete(Folder::Manifests, &backup)? {
+            let is_due = retention.is_expired(time) && (self.step.is_in_force)();
+            if is_due && self.delete(Folder::Manifests, &backup)? {
                 tracing::info!(target: log_target::BACKUPS, backup, node = %self.node, "expired part of a backup deleted");
             } else {
                 kept.insert(time);

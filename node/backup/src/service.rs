@@ -16,8 +16,8 @@ use quoit_protocol::backup::{
     BackupProgress, BackupQuestion,
 };
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::backup::BackupTime;
-use quoit_ring::{ClusterRecord, NodeId, WallTime};
+use quoit_ring::backup::{BackupPolicy, BackupTime};
+use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
 use quoit_storage_files::snapshot::{SnapshotName, Snapshots};
 use quoit_storage_files::tables::HeldTables;
 
@@ -81,6 +81,8 @@ struct State {
     settings: BackupSettings,
     /// The node's record; `None` until the threads run.
     record: Option<Arc<ClusterRecord>>,
+    /// Until when the node may delete backups by the schedule in `record`.
+    lease_end: Option<WallTime>,
     /// Counts the events after which the threads have to look again: new settings, a new schedule, a new part.
     changes: u64,
     /// See [`BackupProgress`].
@@ -142,6 +144,15 @@ impl BackupService {
         }
     }
 
+    /// Lets the node delete expired backups until `end`, if it follows this version of the record. A node that is paused or cut off
+    /// still reaches the bucket, and its schedule may have ended.
+    pub fn renew_lease(&self, epoch: Epoch, end: WallTime) {
+        let mut state = self.0.state();
+        if state.record.as_ref().is_some_and(|record| record.epoch == epoch) {
+            state.lease_end = Some(end);
+        }
+    }
+
     /// Says whether the disk has less free space than the node needs. If so, parts whose upload fails are given up.
     pub fn set_disk_nearly_full(&self, is_nearly_full: bool) {
         self.0.state().is_disk_nearly_full = is_nearly_full;
@@ -200,6 +211,11 @@ impl BackupService {
 }
 
 impl State {
+    fn has_policy(&self, policy: &BackupPolicy) -> bool {
+        let present = self.record.as_ref().and_then(|it| it.backup_schedule());
+        present.is_some_and(|it| it.policy == *policy)
+    }
+
     fn problem(&self) -> Option<&String> {
         self.part_problem.as_ref().or(self.bucket_problem.as_ref())
     }

@@ -38,7 +38,7 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::status::ExchangeStatus;
 use quoit_protocol::{AskRepair, Limits};
-use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
 use quoit_storage::store::{CountedHints, Distrust};
 
 use crate::cluster::Cluster;
@@ -277,6 +277,11 @@ impl NodeCore {
     /// all of that replica's data durable here.
     pub fn compared(&self, vnode: VnodeIndex, placement: Placement) -> Vec<(NodeId, HybridTime)> {
         self.shard.anti_entropy.compared(vnode, placement).collect()
+    }
+
+    /// Until when, by the corrected clock, the driver may delete by the rules of the present record; `None` without a record.
+    pub fn lease_end(&self, now: Now) -> Option<WallTime> {
+        crate::coordinator::expiry::rules::lease_end(&self.cluster, now.instant)
     }
 
     /// Latest instant for the next event: if nothing else happens before, pass [`Event::Tick`] then.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quoit_backup::{BackupService, Host};
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::{ClusterRecord, WallTime, with_sources};
+use quoit_ring::{ClusterRecord, Epoch, WallTime, with_sources};
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::Backups;
 use quoit_server::snapshots::SnapshotService;
@@ -83,6 +83,10 @@ impl Backups for ServedBackups {
 
     fn has_pending(&self) -> bool {
         self.0.has_pending()
+    }
+
+    fn renew_lease(&self, epoch: Epoch, end: WallTime) {
+        self.0.renew_lease(epoch, end);
     }
 
     fn set_disk_nearly_full(&self, is_nearly_full: bool) {

@@ -1,10 +1,11 @@
 //! Backups in a bucket as an operator makes them: wrong settings, a schedule, damage, and a restore after all nodes are gone.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use quoit_sandbox::s3::{ACCESS_KEY, Server};
-use quoit_sandbox::{Launcher, Up, describe};
+use quoit_sandbox::{Launcher, Up, describe, until};
 
 use crate::backup::{fill, held};
 use crate::cluster;
@@ -87,6 +88,32 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
     let listed = new.run(&[&["backup", "list"], &bucket[..]].concat());
     assert!(listed.contains(&format!("{name}  incomplete")), "{listed}");
     new.stop();
+}
+
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn a_node_deletes_backups_only_while_it_reaches_the_voters() {
+    let (up, server) = (cluster().start(), Server::start());
+    fs::write(up.path("key"), KEY).expect("written");
+    schedule(&up, &server, up.scratch());
+    up.run(&["backup", "now"]);
+    up.run(&["backup", "schedule", "--every", "5s", "--keep", "20s", "--to", URL, "--yes"]);
+    up.run(&["backup", "now"]);
+    up.kill("n2");
+    up.kill("n3");
+    let parts = || {
+        let objects = server.objects();
+        BTreeSet::from_iter(objects.keys().filter(|it| it.contains("/n1/manifests/")).cloned())
+    };
+    let after_further = |count| {
+        let known = parts();
+        until("n1 makes parts", || Some(parts()).filter(|it| (it - &known).len() >= count))
+    };
+    // The first wait outlasts the lease, and the second one `--keep`.
+    let kept = after_further(2);
+    assert!(kept.is_subset(&after_further(4)));
+    let _voter = up.serve("n2");
+    until("expired parts are deleted", || !kept.is_subset(&parts()));
 }
 
 /// Sets the schedule, after each mistake in the settings has been refused with its cause.

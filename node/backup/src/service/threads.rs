@@ -161,6 +161,10 @@ impl Uploader<'_> {
             spool: &shared.spool,
             record,
             keep_seconds: policy.keep_seconds,
+            is_in_force: &|| {
+                let state = shared.state();
+                state.has_policy(policy) && state.lease_end > Some(shared.host.now())
+            },
         };
         let mut limit = RateLimit::new(settings.bytes_per_second);
         let mut sent_bytes = 0;
@@ -170,12 +174,10 @@ impl Uploader<'_> {
             sent_bytes += bytes;
             // An upload may take hours. The operator may have stopped it, or have changed its place or its rate.
             let mut state = shared.state();
-            let present = state.record.as_ref().and_then(|it| it.backup_schedule());
-            let is_wanted = present.is_some_and(|it| it.policy == *policy);
             if sent_bytes > WORKING_BYTES {
                 state.bucket_problem = None;
             }
-            if is_wanted && state.settings == *settings {
+            if state.has_policy(policy) && state.settings == *settings {
                 Ok(())
             } else {
                 Err(BackupError::Abandoned)

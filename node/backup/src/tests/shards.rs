@@ -134,7 +134,13 @@ fn rows(time: u64) -> Vec<(StoredKey, SiblingSet)> {
 fn back_up(world: &mut World, spool: &SnapshotSpool) -> Part {
     let (time, series) = (world.back_up(), world.series());
     spool.make(time, |_| Ok(())).unwrap();
-    let step = Step { series: &series, spool, record: &world.record, keep_seconds: KEEP_SECONDS };
+    let step = Step {
+        series: &series,
+        spool,
+        record: &world.record,
+        keep_seconds: KEEP_SECONDS,
+        is_in_force: &|| true,
+    };
     let mut agent = Agent::new(N1);
     agent.upload(step, &mut |_| Ok(())).unwrap();
     agent.tend(step, world.now, &mut |_| Ok(())).unwrap();

@@ -43,6 +43,32 @@ fn an_object_that_cannot_be_deleted_keeps_no_other() {
 }
 
 #[test]
+fn an_object_that_cannot_be_uploaded_holds_up_no_later_part() {
+    let mut world = backed_up();
+    (0..20).for_each(|_| world.write());
+    world.bucket.script([("PUT", "/n1/files/2-", Fault::Denied)]);
+    let stuck = world.back_up();
+    assert_eq!(world.node(N1).pending().expect("no faults"), [stuck]);
+    world.compact(N1);
+    let later = world.back_up();
+    assert!(world.series().times(N1).expect("no faults").contains(&later));
+    assert_eq!(world.node(N1).pending().expect("no faults"), []);
+}
+
+#[test]
+fn a_node_that_is_cut_off_deletes_no_backup() {
+    let mut world = backed_up();
+    let kept = |world: &World| world.bucket.paths("/n1/manifests/").len();
+    world.node(N1).is_cut_off = true;
+    world.now.0 += KEEP_SECONDS;
+    world.back_up();
+    assert_eq!(kept(&world), 2);
+    world.node(N1).is_cut_off = false;
+    world.work_until_idle();
+    assert_eq!(kept(&world), 1);
+}
+
+#[test]
 fn a_file_stays_for_an_earlier_manifest_if_a_later_one_disappears() {
     let mut world = backed_up();
     world.back_up();

@@ -304,8 +304,13 @@ impl World {
             return;
         }
         let mut agent = node.agent.take().unwrap_or_else(|| Agent::new(id));
-        let step =
-            Step { series: &series, spool: node, record: &node.record, keep_seconds: KEEP_SECONDS };
+        let step = Step {
+            series: &series,
+            spool: node,
+            record: &node.record,
+            keep_seconds: KEEP_SECONDS,
+            is_in_force: &|| !node.is_cut_off,
+        };
         let _ = agent.upload(step, &mut |_| Ok(()));
         let _ = agent.tend(step, now, &mut |_| Ok(()));
         node.agent = Some(agent);

@@ -62,6 +62,9 @@ impl EventLoop {
             let own = self.observe_shard(held, now);
             return self.shards.set_observed(self.shard, own);
         }
+        if let (Some(record), Some(end)) = (self.core.record(), self.core.lease_end(now)) {
+            self.backups.renew_lease(record.epoch, end);
+        }
         self.check_split();
         self.is_sibling_stuck = self.shards.is_any_stuck();
         let Some(others) = self.shards.observed() else { return };

@@ -10,7 +10,7 @@ use quoit_protocol::Limits;
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::status::NodeStatus;
 use quoit_quic::Distance;
-use quoit_ring::{Address, ClusterRecord, Epoch, Member, Names, NodeId};
+use quoit_ring::{Address, ClusterRecord, Epoch, Member, Names, NodeId, WallTime};
 use tokio::sync::mpsc::{Receiver, Sender, UnboundedReceiver, channel, unbounded_channel};
 use tokio::sync::watch;
 
@@ -147,6 +147,9 @@ pub trait Backups: Send + Sync {
 
     /// Whether parts of backups wait on the disk for their upload.
     fn has_pending(&self) -> bool;
+
+    /// Takes the time until which the schedule in this version of the record certainly holds.
+    fn renew_lease(&self, epoch: Epoch, end: WallTime);
 
     /// Takes the result of each measurement of the free space.
     fn set_disk_nearly_full(&self, is_nearly_full: bool);

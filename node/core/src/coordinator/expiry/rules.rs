@@ -14,20 +14,26 @@ use quoit_storage::version::Version;
 
 use super::corrected_time;
 use crate::cluster::Cluster;
+use crate::time::Instant;
 use crate::turn::Turn;
 
 /// When this node's lease has ended, by the corrected clock; `None` while it holds.
 pub(crate) fn lease_ended(turn: &Turn<'_>) -> Option<WallTime> {
-    let voters = &turn.cluster.consensus.current()?.voters;
-    let age_ms = |node| match turn.cluster.liveness.agreed_at(node) {
-        _ if node == turn.own() => 0,
-        Some(at) => turn.instant().ms_since(at),
+    lease_end(turn.cluster, turn.instant()).filter(|end| *end <= corrected_time(turn).wall())
+}
+
+/// When this node's lease ends or has ended, by the corrected clock; `None` without a record.
+pub(crate) fn lease_end(cluster: &Cluster, now: Instant) -> Option<WallTime> {
+    let voters = &cluster.consensus.current()?.voters;
+    let age_ms = |node| match cluster.liveness.agreed_at(node) {
+        _ if node == cluster.config.node => 0,
+        Some(at) => now.ms_since(at),
         None => u64::MAX,
     };
     let mut ages_ms: Vec<u64> = voters.iter().copied().map(age_ms).collect();
     ages_ms.sort_unstable();
-    let over_ms = ages_ms.get(voters.len() / 2)?.checked_sub(RULES_LEASE_MS)?;
-    Some(WallTime(corrected_time(turn).wall().0.saturating_sub(over_ms)))
+    let latest_ms = cluster.clocks.corrected.read(now.0 / 1_000).0.saturating_add(RULES_LEASE_MS);
+    Some(WallTime(latest_ms.saturating_sub(*ages_ms.get(voters.len() / 2)?)))
 }
 
 /// Whether this node's record may be long outdated, and the node will soon know: it was paused, or is fetching a later record. That is
