@@ -252,6 +252,7 @@ fn steady_families(
     tables.retain(|table, (sizes, family)| {
         let own = Some(FamilyId::Table(*table)).filter(|own| families.contains_key(own));
         let before = std::mem::replace(&mut sizes.last, bytes.get(table).copied().unwrap_or(0));
+        sizes.peak = sizes.peak.max(sizes.last);
         // A family that is gone has taken its garbage along.
         if own.is_none() && *family != FamilyId::Shared {
             sizes.peak = sizes.last;
@@ -316,6 +317,15 @@ mod tests {
         let freezer = Freezer::new(Arc::new(Mutex::new(Some(writes))), opened.maintainer, tables);
         ReclaimTrigger::new(opened.reader).begin_if_due(&freezer).unwrap();
         assert!(matches!(freezer.tables().reclaim(), Reclaim::Running(FamilyId::Shared, _)));
+    }
+
+    #[test]
+    fn a_table_that_has_grown_during_its_reclaim_needs_no_further_one() {
+        let files = FileContents { bytes: 1 << 30, table_bytes: 1 << 30, ..Default::default() };
+        let mut tables = [(TableId(1), (Sizes { last: 5, peak: 5 }, FamilyId::Shared))].into();
+        let families = [(FamilyId::Shared, files)].into();
+        let steady = steady_families(&mut tables, &[(TableId(1), 9)].into(), &families);
+        assert!(!steady[0].1.is_due(files));
     }
 
     #[test]
