@@ -147,7 +147,7 @@ impl Tables {
         drop((state, files));
         if !blob.is_intact().unwrap_or_else(|error| !says_damage(&error)) {
             tracing::warn!(file = number, "a blob file is damaged; copying its intact values");
-            self.evacuations.note_damage(number);
+            self.note_damaged_blob(number);
         }
     }
 

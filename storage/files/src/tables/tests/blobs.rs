@@ -267,6 +267,7 @@ fn damage_in_a_dead_value_is_found() {
         bytes[0] ^= flip;
         fs::write(path, bytes).unwrap();
         tables.verify_next_blob();
+        assert_eq!(tables.gaps(&tables.hold()).unwrap().damaged.is_empty(), flip == 0);
         drain(&tables);
         assert_eq!(path.exists(), flip == 0);
     }
