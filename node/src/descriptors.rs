@@ -17,8 +17,8 @@ const LIMIT_MAX: u64 = 1 << 20;
 const RESERVE_MAX: usize = 256;
 /// Descriptors of a shard beside its open table files: for locks, the log, the port, the thread, and the files of jobs and reads.
 const SHARD_FIXED: usize = 24;
-/// Minimum number of table files that a shard keeps open.
-const TABLE_FILES_MIN: usize = 8;
+/// Minimum number of table files that a shard keeps open. The cache of open files may round its size up to a multiple of this.
+const TABLE_FILES_MIN: usize = 32;
 
 /// Raises the soft limit of this process to its hard limit. The usual 1,024 exist only for programs that call `select`.
 pub fn raise_limit() {
@@ -47,7 +47,8 @@ impl Descriptors {
 
     /// Maximum number of table files that one shard keeps open.
     pub(crate) fn table_files(self, shards: ShardCount) -> usize {
-        (self.0 / 2 / shards.get()).saturating_sub(SHARD_FIXED).max(TABLE_FILES_MIN)
+        let share = (self.0 / 2 / shards.get()).saturating_sub(SHARD_FIXED);
+        (share / TABLE_FILES_MIN).max(1) * TABLE_FILES_MIN
     }
 
     /// Why the limit is too low for this number of shards, as text for operators.
@@ -86,7 +87,8 @@ mod tests {
         for limit in [64, 256, 1_000, 1_024, 4_096, 65_536] {
             let budget = Descriptors(limit);
             for shards in (0..=6).map(|bits| ShardCount::at_most(1 << bits)) {
-                let of_shards = shards.get() * (SHARD_FIXED + budget.table_files(shards));
+                let of_shards =
+                    shards.get() * (SHARD_FIXED + budget.table_files(shards).next_multiple_of(32));
                 let fits = of_shards + budget.connections() + RESERVE_MAX.min(limit / 4) <= limit;
                 assert_eq!(fits, budget.shortage(shards).is_none(), "{shards} shards in {limit}");
             }
