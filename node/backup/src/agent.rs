@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use quoit_ring::backup::BackupTime;
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, NodeId, with_sources};
 
 use crate::error::BackupError;
 use crate::log_target;
@@ -34,6 +34,9 @@ pub(crate) trait Spool {
 
     /// The manifest and the folder of a pending part.
     fn open(&self, time: BackupTime) -> Result<(Part, PathBuf), BackupError>;
+
+    /// Keeps new parts from displacing this one, until the next call.
+    fn keep(&self, _time: BackupTime) {}
 
     /// Whether a pending part is all that keeps a table file on the disk, or may keep a full disk from reclaiming space.
     fn takes_space(&self, time: BackupTime) -> bool;
@@ -93,17 +96,22 @@ impl Agent {
     /// Uploads the oldest pending part, if there is one. After [`BackupError::Snapshot`], this part is not tried again. Neither is
     /// one that the bucket refuses before and after it has taken a later part.
     pub(crate) fn upload(&self, step: Step<'_>, meter: Meter<'_>) -> Result<(), BackupError> {
-        let pending = step.spool.pending()?;
-        let Some((&oldest, later)) = pending.split_first() else { return Ok(()) };
-        let uploaded = self.upload_one(oldest, step, meter);
-        let Some(&newest) = later.last().filter(|_| is_refused(&uploaded)) else { return uploaded };
+        let Some(&oldest) = step.spool.pending()?.first() else { return Ok(()) };
+        let refusal = match self.upload_one(oldest, step, meter) {
+            Err(error) if is_refusal(&error) => error,
+            result => return result,
+        };
         // The bucket may refuse a single object for good, which later parts no longer have.
-        self.upload_one(newest, step, meter)?;
-        let again = self.upload_one(oldest, step, meter);
-        if is_refused(&again) {
-            step.spool.discard(oldest)?;
+        let newest = step.spool.pending()?.pop().filter(|time| *time != oldest);
+        self.upload_one(newest.ok_or(refusal)?, step, meter)?;
+        match self.upload_one(oldest, step, meter) {
+            Err(error) if is_refusal(&error) => {
+                step.spool.discard(oldest)?;
+                let (name, why) = (name_of(oldest), with_sources(&error));
+                Err(BackupError::Snapshot(format!("the part of {name} is given up: {why}")))
+            }
+            result => result,
         }
-        again
     }
 
     fn upload_one(
@@ -112,6 +120,7 @@ impl Agent {
         step: Step<'_>,
         meter: Meter<'_>,
     ) -> Result<(), BackupError> {
+        step.spool.keep(time);
         let uploaded = step.spool.open(time).and_then(|(part, folder)| {
             // The data directory may have belonged to a former member or cluster.
             let is_own = part.node == self.node && part.record.ring_key == step.record.ring_key;
@@ -184,8 +193,8 @@ impl Agent {
     }
 }
 
-fn is_refused(result: &Result<(), BackupError>) -> bool {
-    matches!(result, Err(BackupError::Denied { .. } | BackupError::Unavailable { .. }))
+fn is_refusal(error: &BackupError) -> bool {
+    matches!(error, BackupError::Denied { .. } | BackupError::Unavailable { .. })
 }
 
 /// Gives up pending parts to free the disk, and returns their times. The newest one stays as long as it takes no space.
@@ -254,9 +263,7 @@ impl Failures {
     fn note(&mut self, result: Result<(), BackupError>) -> Result<bool, BackupError> {
         self.in_a_row = if result.is_ok() { 0 } else { self.in_a_row + 1 };
         match result {
-            Err(error @ (BackupError::Denied { .. } | BackupError::Unavailable { .. }))
-                if self.in_a_row < FAILURES_IN_A_ROW_MAX =>
-            {
+            Err(error) if is_refusal(&error) && self.in_a_row < FAILURES_IN_A_ROW_MAX => {
                 self.first.get_or_insert(error);
                 Ok(false)
             }

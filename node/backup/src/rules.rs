@@ -42,12 +42,13 @@ impl Timetable {
     }
 }
 
-/// The part to give up if too many wait. `pending` ascends.
+/// The part to give up if too many wait. `pending` ascends. The part `in_use` may be in its upload, and stays.
 ///
 /// The oldest parts stay, because other nodes may have uploaded theirs. The newest one stays, because all nodes have it,
 /// however long each of them has been behind.
-pub(crate) fn surplus(pending: &[BackupTime]) -> Option<BackupTime> {
-    (pending.len() > PENDING_MAX).then(|| pending[pending.len() - 2])
+pub(crate) fn surplus(pending: &[BackupTime], in_use: BackupTime) -> Option<BackupTime> {
+    let surplus = pending.iter().rev().skip(1).find(|time| **time != in_use);
+    surplus.copied().filter(|_| pending.len() > PENDING_MAX)
 }
 
 /// The parts of a backup that a restore uses.

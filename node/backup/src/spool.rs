@@ -26,7 +26,8 @@ pub(crate) struct SnapshotSpool {
     snapshots: Snapshots,
     host: Arc<dyn Host>,
     /// Locked while a part is made. Its files may have left the tables already, and are not in the folder yet.
-    making: Mutex<()>,
+    /// Holds the time of the part whose upload has begun last.
+    making: Mutex<BackupTime>,
 }
 
 impl SnapshotSpool {
@@ -34,7 +35,7 @@ impl SnapshotSpool {
         Self {
             snapshots: Snapshots::new(directory).in_directories(&host.data_directories()),
             host,
-            making: Mutex::new(()),
+            making: Mutex::new(BackupTime(0)),
         }
     }
 
@@ -49,7 +50,7 @@ impl SnapshotSpool {
         time: BackupTime,
         is_valid: impl FnOnce(Duration) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
-        let _making = self.lock();
+        let in_use = self.lock();
         if self.times()?.contains(&time) {
             return Ok(());
         }
@@ -57,7 +58,7 @@ impl SnapshotSpool {
         if let Err(error) = is_valid(made.map_err(BackupError::Snapshot)?) {
             return self.discard(time).and(Err(error));
         }
-        while let Some(surplus) = rules::surplus(&self.times()?) {
+        while let Some(surplus) = rules::surplus(&self.times()?, *in_use) {
             let backup = name_of(surplus);
             tracing::warn!(target: log_target::BACKUPS, backup, "uploads are behind, so a part is given up");
             self.discard(surplus)?;
@@ -65,7 +66,7 @@ impl SnapshotSpool {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, ()> {
+    fn lock(&self) -> MutexGuard<'_, BackupTime> {
         self.making.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -103,6 +104,10 @@ impl Spool for SnapshotSpool {
             hold: manifest.hold,
         };
         Ok((part, folder))
+    }
+
+    fn keep(&self, time: BackupTime) {
+        *self.lock() = time;
     }
 
     fn takes_space(&self, time: BackupTime) -> bool {

@@ -23,8 +23,9 @@ fn a_part_is_due_once_and_only_on_time() {
 
 #[test]
 fn the_oldest_and_the_newest_pending_parts_stay() {
-    assert_eq!(surplus(&[1, 2, 3].map(BackupTime)), None);
-    assert_eq!(surplus(&[1, 2, 3, 4].map(BackupTime)), Some(BackupTime(3)));
+    assert_eq!(surplus(&[1, 2, 3].map(BackupTime), BackupTime(1)), None);
+    assert_eq!(surplus(&[1, 2, 3, 4].map(BackupTime), BackupTime(1)), Some(BackupTime(3)));
+    assert_eq!(surplus(&[1, 2, 3, 4].map(BackupTime), BackupTime(3)), Some(BackupTime(2)));
 }
 
 /// The choice among parts of these nodes, which follow these records.

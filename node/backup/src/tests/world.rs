@@ -290,7 +290,7 @@ impl World {
                 Part { time, node: id, record: node.record.clone(), distrust, files, hold: None };
             let mut pending = node.pending.borrow_mut();
             pending.entry(time).or_insert((part, folder));
-            if let Some(time) = surplus(&Vec::from_iter(pending.keys().copied())) {
+            if let Some(time) = surplus(&Vec::from_iter(pending.keys().copied()), BackupTime(0)) {
                 pending.remove(&time);
             }
         }
