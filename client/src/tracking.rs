@@ -67,8 +67,15 @@ impl Client {
         name: &str,
         changes: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (tracking, since) = (changes.into_iter().collect(), self.record().epoch);
-        self.change_tables(name, TableChange::Track { name: name.to_owned(), tracking, since })
-            .await
+        let (tracking, since) = (Vec::from_iter(changes), self.record().epoch);
+        let sets_retention = tracking.iter().any(
+            |change| matches!(change, TrackingChange::EnableFeed(it) if it.retention_ms.is_some()),
+        );
+        let change = TableChange::Track { name: name.to_owned(), tracking, since };
+        let record = self.change_tables(name, change).await?;
+        if let Some(table) = record.table(name).filter(|_| sets_retention) {
+            self.outlast_earlier_rules(&record, table.id).await?;
+        }
+        Ok(record)
     }
 }

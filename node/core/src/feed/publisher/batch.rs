@@ -3,7 +3,7 @@
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::{Feed, Tracking};
 
-use crate::coordinator::expiry::corrected_time;
+use crate::coordinator::expiry::{corrected_time, rules};
 use crate::feed::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
 use crate::messages::handshake::RULES_SINCE;
 use crate::messages::tasks::LaneEvent;
@@ -89,19 +89,19 @@ pub(super) fn next_state(
 /// expire in their order, unless a cut says otherwise.
 fn set_expiry(state: &mut LaneState, feed: &Feed, first: u64, turn: &Turn<'_>) {
     let now = corrected_time(turn);
-    let expires = now.plus_ms(feed.retention_ms);
+    // A node of an earlier release could not decode the state.
+    let knows_cuts =
+        |node| node == turn.own() || turn.cluster.liveness.has_spoken(node, RULES_SINCE);
+    let may_cut = turn.cluster.consensus.members().all(knows_cuts);
+    // The voters may have chosen a longer retention. If they have not, the first batch under the lease makes a cut.
+    let is_cut_off = may_cut && rules::lease_ended(turn).is_some() && !rules::is_catching_up(turn);
+    let expires = now.plus_ms(if is_cut_off { Feed::RETENTION_MS_MAX } else { feed.retention_ms });
     // Of the cuts that have passed, only the latest one matters.
     if let Some(&passed) = state.cuts.iter().rfind(|cut| cut.feed == feed.id && cut.expires <= now)
     {
         state.cuts.retain(|cut| cut.feed != feed.id || cut.first >= passed.first);
     }
-    // A node of an earlier release could not decode the state.
-    let knows_cuts =
-        |node| node == turn.own() || turn.cluster.liveness.has_spoken(node, RULES_SINCE);
-    if state.expires > expires.plus_ms(OVERTIME_MS_MAX)
-        && state.cuts.len() < CUTS_MAX
-        && turn.cluster.consensus.members().all(knows_cuts)
-    {
+    if state.expires > expires.plus_ms(OVERTIME_MS_MAX) && state.cuts.len() < CUTS_MAX && may_cut {
         state.cuts.push(Cut { feed: feed.id, first, expires });
         state.expires = expires;
     }
@@ -122,7 +122,10 @@ mod tests {
         let enable = [TrackingChange::EnableFeed(FeedOptions::default())];
         tracked.change_tracking(tracked.tables[0].id, &enable, true, WallTime(0)).unwrap();
         let feed = tracked.tables[0].feed().unwrap();
-        Bench::new(record(1, Vec::new())).call(|_, turn| {
+        // The only voter always has the lease.
+        let mut alone = record(1, Vec::new());
+        alone.voters.truncate(1);
+        Bench::new(alone).call(|_, turn| {
             let expires = corrected_time(turn).plus_ms(feed.retention_ms);
             let mut state =
                 LaneState { expires: expires.plus_ms(365 * 86_400_000), ..LaneState::default() };

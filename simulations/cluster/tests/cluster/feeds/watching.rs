@@ -5,11 +5,11 @@ use quoit_protocol::feed::{
     KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane, lane_partition,
 };
 use quoit_protocol::{ChangeTables, ClientResponse, Failure, FailureCode, TableChange};
-use quoit_ring::NodeId;
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, Lane, TrackingChange};
+use quoit_ring::{ConflictPolicy, NodeId};
 
 use super::{Tracked, feed, shown};
-use crate::world::{named, node, put};
+use crate::world::{World, named, node, put};
 
 impl Tracked {
     /// A read of the only lane of the latest feed.
@@ -295,4 +295,25 @@ fn each_event_has_the_retention_of_its_time_and_no_gap_follows_the_oldest() {
         let brief = it.read_page(node(3), it.lane_read(LanePosition::Number(4)));
         assert_eq!(brief.outcome == LaneOutcome::Expired, hours > 0);
     }
+}
+
+#[test]
+fn a_side_without_the_voters_keeps_events_for_the_longest_retention() {
+    let mut it = Tracked::in_world(World::new(6, 5), ConflictPolicy::Register, vec![feed(1)]);
+    let side = it.publishers_in_order()[..2].to_vec();
+    let is_on_side =
+        |key: &&str| side.iter().all(|id| it.world.primaries(it.table, key).contains(id));
+    let key = (0..50).map(named).find(is_on_side).expect("some key has these replicas");
+    let write = |it: &mut Tracked| {
+        it.world.run_ms(15_000);
+        it.world.put(side[0], it.table, put(key, "v")).expect("it has a majority");
+        it.world.run_ms(5_000);
+        it.world.recover_all();
+        let state = it.lane_state(Lane(0));
+        (state.expires.wall().0 - state.made_until.wall().0 + 60_000) / Feed::RETENTION_MS
+    };
+    for other in it.world.ids().into_iter().filter(|id| !side.contains(id)) {
+        side.iter().for_each(|away| it.world.cut(*away, other));
+    }
+    assert_eq!([write(&mut it), write(&mut it)], [30, 1], "days while cut off, and afterwards");
 }
