@@ -116,6 +116,37 @@ fn a_node_deletes_backups_only_while_it_reaches_the_voters() {
     until("expired parts are deleted", || !kept.is_subset(&parts()));
 }
 
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn the_restore_of_a_small_table_reads_no_value_of_a_large_one() {
+    let (up, server) = (cluster().start(), Server::start());
+    fs::write(up.path("key"), KEY).expect("written");
+    up.run(&["tables", "create", "small"]);
+    up.run(&["put", "small", "k", "v"]);
+    up.run(&["tables", "create", "large", "--w", "all"]);
+    let large = up.client().table("large").expect("it was created");
+    for key in 0..40 {
+        large.replace(key.to_string(), vec![key; 1 << 20]).expect("written");
+    }
+    schedule(&up, &server, up.scratch());
+    up.run(&["backup", "now"]);
+    up.run(&["backup", "stop"]);
+    // A download of these objects would report their damage.
+    server.objects().values_mut().filter(|it| it.len() > 1 << 20).for_each(|it| it[100] ^= 1);
+    for (table, meets_damage) in [("small", false), ("large", true)] {
+        let mut restore = up.command(&["restore", URL, "--endpoint", &server.url]);
+        restore.args(["--table", table]).arg("--key-file").arg(up.path("key"));
+        let output = restore.arg("--credentials-file").arg(up.path("credentials")).output();
+        let output = output.expect("it runs");
+        let said = describe(&output);
+        assert_eq!(
+            [said.contains("not intact"), !output.status.success()],
+            [meets_damage; 2],
+            "{said}"
+        );
+    }
+}
+
 /// Sets the schedule, after each mistake in the settings has been refused with its cause.
 fn schedule(up: &Up, server: &Server, scratch: &Path) {
     let to = |url| [&SCHEDULE[..], &[url]].concat();

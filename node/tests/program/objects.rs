@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quoit_sandbox::{Signal, Up, until, wanted};
+use quoit_sandbox::{Signal, Up, describe, until, wanted};
 use serde_json::json;
 
 use crate::cluster;
@@ -62,6 +62,19 @@ fn an_object_is_listed_until_it_is_removed() {
     up.run(&["rm", "quoit://notes/first"]);
     assert_eq!(up.run(&["ls", "quoit://notes"]), "");
     up.stop();
+}
+
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn a_snapshot_of_buckets_that_misses_its_hold_does_not_speak_of_transactions() {
+    let up = cluster().start();
+    up.run(&["buckets", "create", "notes"]);
+    up.run(&["snapshot", "create", "held"]);
+    up.kill("n2");
+    up.kill("n3");
+    let output = up.command(&["snapshot", "create", "s", "--allow-missing"]).output().unwrap();
+    let said = describe(&output);
+    assert!(said.contains("missed the hold") && !said.contains("transaction"), "{said}");
 }
 
 pub(super) fn text(path: PathBuf) -> String {
