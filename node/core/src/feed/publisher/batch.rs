@@ -114,7 +114,7 @@ mod tests {
     use quoit_ring::tracking::{FeedOptions, TrackingChange};
 
     use super::*;
-    use crate::turn::bench::{Bench, record};
+    use crate::turn::bench::{Bench, OWN, record};
 
     #[test]
     fn a_batch_from_clocks_that_were_a_year_ahead_keeps_no_later_one() {
@@ -124,7 +124,7 @@ mod tests {
         let feed = tracked.tables[0].feed().unwrap();
         // The only voter always has the lease.
         let mut alone = record(1, Vec::new());
-        alone.voters.truncate(1);
+        alone.voters = vec![OWN];
         Bench::new(alone).call(|_, turn| {
             let expires = corrected_time(turn).plus_ms(feed.retention_ms);
             let mut state =
