@@ -131,8 +131,8 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     let directory = |name: &str| up.path(name).display().to_string();
     let b = directory("b");
     let common = "--keys 300 --value-bytes 64 --in-flight 8 --warm-up 1 --seconds 4";
-    // An unoptimised build must keep up with this rate, or it still works off the warm-up when the run ends.
-    let open = "--rate 24 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
+    // The run is so long that a slow build has worked off the warm-up before its end.
+    let open = "--rate 400 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
     // Half of the operations are puts, so even a run on a busy machine has some.
     let text = run(&up, &format!("--workload a {common} {open} --output {b}"));
     assert_eq!(text.matches("from the intended to the actual start").count(), 2, "{text}");
@@ -150,8 +150,8 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
             + done(results, "put")
             + number(&open["not_started_backlog_full"])
             + number(&open["not_started_at_end"]);
-        // Four seconds at 24 starts per second, without the warm-up. Each start must be counted somewhere.
-        assert_eq!(started, 96, "{results}");
+        // Four seconds at 400 starts per second, without the warm-up. Each start must be counted somewhere.
+        assert_eq!(started, 1_600, "{results}");
         assert!(run["series"].as_array().expect("a list").len() >= 4, "{run}");
     }
     for name in ["get.hgrm", "put.hgrm", "all.hgrm", "intervals.hlog", "latency.svg"] {
