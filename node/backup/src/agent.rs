@@ -101,7 +101,7 @@ impl Agent {
             Err(error) if is_refusal(&error) => error,
             result => return result,
         };
-        // The bucket may refuse a single object for good, which later parts no longer have.
+        // The bucket may always refuse one object of the oldest part. The newest part may not need that object, so try it.
         let newest = step.spool.pending()?.pop().filter(|time| *time != oldest);
         self.upload_one(newest.ok_or(refusal)?, step, meter)?;
         match self.upload_one(oldest, step, meter) {

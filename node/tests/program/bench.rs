@@ -131,7 +131,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     let directory = |name: &str| up.path(name).display().to_string();
     let b = directory("b");
     let common = "--keys 300 --value-bytes 64 --in-flight 8 --warm-up 1 --seconds 4";
-    // The run is so long that a slow build has worked off the warm-up before its end.
+    // In four seconds, even a slow build answers the requests that are left from the warm-up.
     let open = "--rate 400 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
     // Half of the operations are puts, so even a run on a busy machine has some.
     let text = run(&up, &format!("--workload a {common} {open} --output {b}"));

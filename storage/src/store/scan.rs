@@ -29,15 +29,17 @@ pub(super) struct Scanned {
 
 /// Reads the whole tables. Skips what cannot be read.
 pub(super) fn scan(engine: &dyn Engine, before: &Digests) -> Scanned {
-    scan_range(engine, before, &[], None)
+    scan_range(engine, before, &[], None, &after_damage)
 }
 
 /// Reads the tables from `from` (included) to `to` (excluded). The new digests have the same separate tables as those `before`.
+/// After damage, `resume` gets the last key that was tried, and says where to go on.
 pub(super) fn scan_range(
     engine: &dyn Engine,
     before: &Digests,
     from: &[u8],
     to: Option<&[u8]>,
+    resume: &dyn Fn(&[u8]) -> Option<Bytes>,
 ) -> Scanned {
     let mut scanned = Scanned {
         digests: before.emptied(),
@@ -61,7 +63,7 @@ pub(super) fn scan_range(
         });
         unreadable |= failed;
         scanned.hides_keys |= failed;
-        let next = failed.then(|| after_damage(&from)).flatten();
+        let next = failed.then(|| resume(&from)).flatten();
         match next.filter(|next| to.is_none_or(|to| next[..] < *to)) {
             Some(next) => from = next,
             None => break,

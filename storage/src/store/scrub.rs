@@ -149,7 +149,13 @@ impl Writer {
             return false;
         }
         let (from, to) = (leaf_range(leaves.start).0, leaf_range(leaves.end - 1).1);
-        let scanned = scan_range(&*self.engine, &self.digests, &from, to.as_deref());
+        // The store cannot write meanwhile, and one block may cover thousands of leaves. If the search jumps over intact keys
+        // between two damaged blocks, they count as hidden until the next call.
+        let resume = |last: &[u8]| {
+            let next = first_readable_leaf(&*self.engine, Scope::All, leaf_of(token_of(last)) + 1);
+            (next < LEAVES).then(|| leaf_range(next).0)
+        };
+        let scanned = scan_range(&*self.engine, &self.digests, &from, to.as_deref(), &resume);
         self.digests.replace_leaves(leaves.clone(), &scanned.digests);
         let placements: Vec<Placement> = self.digests.placements().collect();
         for leaf in leaves {

@@ -68,6 +68,7 @@ struct State {
     sealed: VecDeque<Sealed>,
     flush_failures_left: u32,
     flushes_singly: bool,
+    failed_scans: u64,
     room: Room,
     bookkeeping: Option<TableId>,
 }
@@ -142,6 +143,11 @@ impl TwinTables {
         let state = lock(&self.state);
         let damaged = state.stored.iter().filter(|(_, entry)| **entry == Entry::Damaged);
         damaged.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The number of scans that have met damage.
+    pub fn failed_scans(&self) -> u64 {
+        lock(&self.state).failed_scans
     }
 
     /// Removes the unreadable entries, so that their keys look absent.
@@ -294,6 +300,7 @@ impl Engine for TwinEngine {
                 Entry::Value(value) => visit(Ok((key.clone(), value.clone()))),
                 Entry::Removed => true,
                 Entry::Damaged => {
+                    lock(&self.state).failed_scans += 1;
                     visit(Err(damaged(key)));
                     false
                 }

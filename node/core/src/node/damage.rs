@@ -14,7 +14,7 @@ use quoit_storage::store::vnodes_of;
 
 use super::NodeCore;
 use crate::repair::anti_entropy::{Removal, Wanted};
-use crate::repair::scrub::{FileState, damaged::is_replica_of};
+use crate::repair::scrub::damaged::is_replica_of;
 use crate::time::Now;
 
 /// How often the comparisons are requested, in milliseconds.
@@ -29,9 +29,7 @@ impl NodeCore {
 
     /// Sets whether the driver still verifies files, and whether damaged files wait for their repair.
     pub fn set_file_state(&mut self, is_verifying: bool, has_damage: bool, now: Now) {
-        let damaged_since =
-            has_damage.then(|| self.shard.scrub.files.damaged_since.unwrap_or(now.instant));
-        self.shard.scrub.files = FileState { is_verifying, damaged_since };
+        self.shard.scrub.set_file_state(is_verifying, has_damage, now.instant);
     }
 
     /// Sets the text with which the node's status reports lost writes that this node kept for other nodes.

@@ -66,8 +66,7 @@ const READ_ERROR_MS: u64 = 3_000;
 const RECOUNT_MS: u64 = 2_000;
 /// How long recounts wait for the driver to give up the damaged blocks that it knows.
 const REMOVAL_WAIT_MS: u64 = 180_000;
-/// Minimum length of this pause, as a multiple of the time that the last recount took. A recount keeps the store from writing, and in
-/// a small store it may try thousands of leaves that one damaged block covers.
+/// Minimum length of this pause, as a multiple of the time that the last recount took. A recount keeps the store from writing.
 const RECOUNT_PAUSE_FACTOR: u64 = 9;
 
 /// The position of a pass, as it is saved.
@@ -99,10 +98,10 @@ impl ScrubState {
 
 /// What the driver knows about the files.
 #[derive(Default)]
-pub(crate) struct FileState {
-    pub(crate) is_verifying: bool,
+struct FileState {
+    is_verifying: bool,
     /// Since when damaged files wait for their repair.
-    pub(crate) damaged_since: Option<Instant>,
+    damaged_since: Option<Instant>,
 }
 
 /// How far an ordered pass is.
@@ -126,7 +125,7 @@ pub(crate) struct Scrub {
     bytes: u64,
     total_bytes: u64,
     pub(crate) damaged: DamagedKeys,
-    pub(crate) files: FileState,
+    files: FileState,
     order: Option<Order>,
     /// Number of steps in a row that errors have disturbed.
     repeats: u32,
@@ -186,6 +185,16 @@ impl Scrub {
             self.files.is_verifying = true;
         }
         is_new
+    }
+
+    /// Takes the driver's report about the files.
+    pub(crate) fn set_file_state(&mut self, is_verifying: bool, has_damage: bool, now: Instant) {
+        if self.files.damaged_since.is_some() && !has_damage {
+            // The damage that made the last recount slow is gone.
+            self.recount_at = self.recount_at.map(|_| now);
+        }
+        let damaged_since = has_damage.then(|| self.files.damaged_since.unwrap_or(now));
+        self.files = FileState { is_verifying, damaged_since };
     }
 
     /// When [`Scrub::on_deadline`] is to be called.
@@ -521,6 +530,12 @@ mod tests {
         scrub.on_recount_ended(bench.now());
         assert_eq!(recounts_in(89, &mut scrub, &mut bench), 0);
         assert_eq!(recounts_in(10, &mut scrub, &mut bench), 1);
+
+        scrub.on_recount_ended(bench.now());
+        for has_damage in [true, false] {
+            scrub.set_file_state(false, has_damage, bench.now());
+        }
+        assert_eq!(recounts_in(1, &mut scrub, &mut bench), 1, "a repair ends the pause");
     }
 
     #[test]

@@ -201,3 +201,13 @@ fn rows_contain_the_out_of_line_values() {
     assert_eq!(found.rows.len(), 1);
     assert_eq!(found.rows[0].values, [out_of_line::long(&key, 1, 1).1]);
 }
+
+#[test]
+fn a_recount_does_not_try_each_leaf_that_damage_hides() {
+    let (mut rig, key) = (out_of_line::rig(), near(10_000_000));
+    rig.apply(out_of_line::write_long(&key, VersionVector::default(), 1, 1));
+    rig.flush();
+    rig.tables.damage(key.bytes());
+    assert!(rig.writer.recount_leaves(0..usize::MAX));
+    assert!(rig.tables.failed_scans() < 40, "{}", rig.tables.failed_scans());
+}
