@@ -27,17 +27,17 @@ use quoit_storage::engine::Direction;
 use quoit_storage::layout::{StoredKey, after_prefix, partition_prefix, vnode_range};
 
 use crate::cluster::Cluster;
-use crate::coordinator::expiry::{ValueExpiry, rules};
-use crate::coordinator::operation::{OperationId, Origin, Routing, not_done};
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::coordinator::read::ReadParts;
 use crate::coordinator::scan::ScanParts;
 use crate::coordinator::span::SpanParts;
 use crate::coordinator::write::WriteParts;
 use crate::messages::context;
+use crate::messages::operation::{OperationId, Origin, Routing, not_done};
 use crate::replica::PAGE_ROWS_MAX;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::{ValueExpiry, rules};
 use crate::turn::rebuilds::Rebuild;
 pub(crate) use indexes::{IndexRead, active_index, admit_index_export, admit_query};
 pub(crate) use registers::{

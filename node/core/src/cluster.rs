@@ -7,6 +7,7 @@ pub mod continuity;
 pub(crate) mod datacenters;
 pub mod enrolment;
 pub mod liveness;
+pub mod quorum;
 pub mod record;
 pub(crate) mod wall_clocks;
 
@@ -21,9 +22,9 @@ use self::liveness::Liveness;
 use self::record::RecordConsensus;
 use self::wall_clocks::WallClocks;
 use crate::config::CoreConfig;
-use crate::coordinator::operation::{Routing, not_done};
 use crate::event::ConnectionId;
 use crate::messages::context;
+use crate::messages::operation::{Routing, not_done};
 use crate::time::{Instant, Now};
 
 /// The connection and the request id of a client's request that is no operation on a key, such as a status request or a

@@ -12,9 +12,6 @@
 //! | `agreement` | for `register` tables: which state a majority of the replicas holds |
 //! | [`forward`] | a write that a primary must coordinate instead of this node |
 //!
-//! [`operation`] has the types that all coordinators use, [`quorum`] counts answers, and `expiry` decides when a value
-//! expires.
-//!
 //! `floors` and `portion` serve reads and scans: deletions that some replicas have forgotten, and siblings that are
 //! too large for one message.
 //!
@@ -24,12 +21,9 @@
 //! `repetition` do this.
 
 pub(crate) mod agreement;
-pub(crate) mod expiry;
 mod floors;
 pub mod forward;
-pub mod operation;
 mod portion;
-pub mod quorum;
 pub mod read;
 pub(crate) mod register;
 pub mod scan;
@@ -45,9 +39,9 @@ use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Content, OutOfLineValue, SiblingSet, Version};
 
-use self::operation::{Progress, Routing, not_done};
-use self::quorum::Tally;
 use crate::cluster::Cluster;
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::{Progress, Routing, not_done};
 pub use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::Refusal;
 use crate::time::Instant;

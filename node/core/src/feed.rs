@@ -6,7 +6,6 @@
 //! | module | job |
 //! |---|---|
 //! | [`outbox`] | reads the events of a state |
-//! | [`lane`] | the formats of a lane's state and of its stored batches |
 //! | [`publisher`] | publishes lanes |
 //! | [`watch`] | serves the readers of lanes |
 //! | [`due`] | reports the keys whose work is overdue, and measures the lag |
@@ -14,7 +13,6 @@
 //! | [`states`] | makes the events of `latest` and `siblings` tables |
 
 pub(crate) mod due;
-pub mod lane;
 pub mod outbox;
 pub(crate) mod publisher;
 pub(crate) mod states;

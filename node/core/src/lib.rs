@@ -117,15 +117,16 @@ pub mod time;
 pub mod transaction;
 mod turn;
 
-pub use cluster::{continuity, enrolment, liveness, record};
+pub use cluster::{continuity, enrolment, liveness, quorum, record};
 pub use config::CoreConfig;
-pub use coordinator::{operation, quorum};
 pub use event::{
     ConnectionId, Effect, Effects, Event, HintChanges, StorageAnswer, StorageRequest, Tag,
 };
 pub use member::letters::Letter;
 pub use member::status::{add_statuses, answered_requests};
-pub use messages::{context, decoding, flags, handshake, peer, tasks, transactions};
+pub use messages::{
+    context, decision, decoding, flags, handshake, lane, operation, peer, tasks, transactions,
+};
 pub use node::{NodeCore, Recovered};
 pub use observer::counters::{Counters, HintCounters};
 pub use observer::refills::{REFILL_FILE, RefillMeter};

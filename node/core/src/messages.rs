@@ -4,13 +4,17 @@
 //! The messages of repair and of the cluster record are defined beside their protocols. [`peer`] lists all messages.
 
 pub mod context;
+pub mod decision;
 pub mod decoding;
 pub(crate) mod document;
 pub mod flags;
 pub mod handshake;
 pub(crate) mod holds;
+pub mod lane;
+pub mod operation;
 pub(crate) mod parts;
 pub mod peer;
+pub(crate) mod rows;
 pub(crate) mod spans;
 pub(crate) mod sweeps;
 pub mod tasks;

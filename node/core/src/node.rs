@@ -13,6 +13,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod deadlines;
+mod duties;
 mod fragments;
 mod holds;
 mod indexes;
@@ -46,10 +47,10 @@ use crate::cluster::continuity::{Continuity, ContinuityState};
 use crate::cluster::record::{RecordConsensus, RecordState};
 use crate::cluster::wall_clocks::WallClocks;
 use crate::config::CoreConfig;
-use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{Effects, Event, Tag};
 use crate::member::Siblings;
 use crate::member::letters::Content;
+use crate::messages::operation::{OperationId, Progress};
 use crate::observer::Observer;
 use crate::observer::refills::RefillMeter;
 use crate::observer::trace::Spent;
@@ -281,43 +282,7 @@ impl NodeCore {
 
     /// Until when, by the corrected clock, the driver may delete by the rules of the present record; `None` without a record.
     pub fn lease_end(&self, now: Now) -> Option<WallTime> {
-        crate::coordinator::expiry::rules::lease_end(&self.cluster, now.instant)
-    }
-
-    /// Latest instant for the next event: if nothing else happens before, pass [`Event::Tick`] then.
-    pub fn next_deadline(&self) -> Option<Instant> {
-        let consensus = self.cluster.consensus.next_deadline();
-        let continuity = self.cluster.continuity.next_deadline();
-        let operations = [
-            self.shard.operations.next_deadline(),
-            self.shard.key_queues.next_deadline(),
-            self.shard.unacknowledged_writes.next_deadline(),
-            self.shard.pending.relays.next_deadline(),
-            self.shard.publishers.next_deadline(),
-            self.shard.watches.next_deadline(),
-            self.shard.due.next_deadline(),
-            self.shard.state_tasks.next_deadline(),
-            self.shard.transactions.next_deadline(),
-            self.shard.holds.look_at,
-            self.shard.register_keys.intents.next_deadline(),
-        ];
-        let wakes = [consensus, continuity, Some(self.cluster.process.next_ping)]
-            .into_iter()
-            .chain(operations);
-        // A node that may have lost data does not repair. It might spread an old state, or promise what its lost
-        // state contradicts.
-        let repair = [
-            self.shard.anti_entropy.next_deadline(),
-            self.shard.settling.next_deadline(),
-            self.shard.handoff.next_deadline(),
-            self.shard.scrub.next_deadline(),
-            self.shard.cleanup.next_deadline(),
-            self.shard.membership.next_deadline(),
-            self.shard.membership.next_transfer(),
-            self.shard.sweeps.next_deadline(),
-        ];
-        let repair = repair.into_iter().filter(|_| self.cluster.continuity.is_confirmed());
-        wakes.chain(repair).flatten().min()
+        crate::turn::expiry::rules::lease_end(&self.cluster, now.instant)
     }
 
     /// Replaces the whole node's limits for requests of clients, from the next request on. Connected clients still know the former

@@ -2,6 +2,7 @@
 //! worker answers ([`StorageAnswer`]). `execution` carries the requests out on a store.
 
 mod execution;
+pub(crate) mod listing;
 pub(crate) mod tag;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,9 +21,9 @@ use quoit_storage::store::{
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
-use crate::feed::sweep::listing::KeySearch;
-use crate::index::messages::{RowRange, WireIndexRow};
+use crate::messages::rows::{RowRange, WireIndexRow};
 use crate::messages::sweeps::KeyList;
+use crate::storage::listing::KeySearch;
 
 /// Purpose of a read. Each class has its own queue in the storage worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

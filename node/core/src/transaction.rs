@@ -8,7 +8,6 @@
 //! | this one | passes events to the calls of this node |
 //! | `call` | the tries of one call, until its answer |
 //! | `ending` | closes a try, releases its keys, and finishes its decision |
-//! | [`decision`] | the value of a decision |
 //! | `parts` | makes the parts of snapshots under a hold |
 //! | `retirement` | removes the decisions of dropped tables |
 //!
@@ -16,7 +15,6 @@
 //! `shard::intent_waits`.
 
 mod call;
-pub mod decision;
 pub(crate) mod ending;
 mod parts;
 mod retirement;
@@ -30,7 +28,7 @@ use self::call::{Call, Surroundings};
 use self::ending::Endings;
 use self::parts::Parts;
 use self::retirement::Retirement;
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::shard::dots::Dots;
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -9,6 +9,7 @@
 #[cfg(test)]
 pub(crate) mod bench;
 pub(crate) mod disk_watch;
+pub(crate) mod expiry;
 pub(crate) mod in_flight;
 pub(crate) mod outbox;
 pub(crate) mod overload_backoff;
@@ -27,11 +28,10 @@ use self::disk_watch::DISK_HANGS;
 use self::outbox::Outbox;
 use self::own_requests::{OwnAnswer, OwnMessage};
 use crate::cluster::Cluster;
-use crate::coordinator::expiry;
-use crate::coordinator::operation::{Job, Origin, not_done};
 use crate::event::{Effect, StorageRequest, Tag};
-use crate::feed::states::event::KeyState;
 use crate::member::letters::{Content, Letter};
+use crate::messages::flags::KeyState;
+use crate::messages::operation::{Job, Origin, not_done};
 use crate::messages::peer::{ChangeForwarded, EditForwarded, Forwarded, Refusal, TaskDone};
 use crate::observer::Observer;
 use crate::repair::hints::Hints;

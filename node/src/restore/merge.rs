@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quoit_cli::{StoredValue, note};
 use quoit_client::objects::ObjectInfo;
 use quoit_client::{Key, NodeId};
-use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
+use quoit_core::decision::{Decision, committed_pair, key_of};
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::engine::EngineError;
 use quoit_storage::layout::StoredKey;

@@ -1,4 +1,4 @@
-//! The top modules of the consistency suite do not import each other in a circle.
+//! The top modules of the consistency suite do not import each other in a circle, and the core has layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,4 +57,21 @@ fn a_circle_is_found_in_every_form_of_import() {
     ];
     let imports = sources.map(|(module, source)| (module.to_owned(), imported(source)));
     assert_eq!(Vec::from_iter(tangled(imports.into()).into_keys()), ["a", "b", "c"]);
+}
+
+#[test]
+fn the_lower_layer_of_the_core_imports_no_protocol() {
+    // `event` only names the types of the others again.
+    const LOWER: [&str; 5] = ["messages", "storage", "cluster", "turn", "event"];
+    const UPPER: [&str; 4] = ["coordinator", "feed", "index", "transaction"];
+    let folder = top().join("node/core/src");
+    for path in rust_files(&folder) {
+        let name = path.strip_prefix(&folder).expect("it was found there").to_string_lossy();
+        let module = name.split(['/', '.']).next().unwrap_or_default();
+        // The fuzz target knows every format.
+        if LOWER.contains(&module) && name != "messages/decoding.rs" {
+            let upper = imported(&read(&path)).into_iter().find(|it| UPPER.contains(&it.as_str()));
+            assert_eq!(upper, None, "{name}: move what both need into `messages`");
+        }
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! The states are read from the stores, and no client asks for their keys meanwhile. So the due job alone must end the tries.
 
-use quoit_core::transaction::decision::Decision;
+use quoit_core::decision::Decision;
 use quoit_ring::HybridTime;
 use quoit_storage::version::{Content, Version};
 

@@ -14,7 +14,7 @@ mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_core::feed::lane::LaneId;
+use quoit_core::lane::LaneId;
 use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, LaneCount, Phase, TrackingChange};
 use quoit_ring::{ClusterRecord, Epoch, Table, TableId};

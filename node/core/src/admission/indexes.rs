@@ -9,10 +9,10 @@ use quoit_storage::engine::Direction;
 
 use super::{Admitted, admit, admit_export, admit_scan, rows, stored_key_of, strict_tally};
 use crate::cluster::Cluster;
-use crate::coordinator::operation::{OperationId, Origin, not_done};
 use crate::coordinator::scan::ScanParts;
 use crate::index::local::QueryParts;
-use crate::index::messages::RowRange;
+use crate::messages::operation::{OperationId, Origin, not_done};
+use crate::messages::rows::RowRange;
 use crate::turn::Turn;
 
 /// The operation that reads a page of an index.

@@ -8,10 +8,10 @@ use quoit_ring::{HybridTime, Table, TableSchema, WallTime};
 
 use super::RoutedWrite;
 use super::values::check_value;
-use crate::coordinator::expiry::{ValueExpiry, corrected_time};
-use crate::coordinator::operation::not_done;
 use crate::coordinator::register::{Action, BlindWindow, EditTask, NewValue, RegisterTask};
+use crate::messages::operation::not_done;
 use crate::turn::Turn;
+use crate::turn::expiry::{ValueExpiry, corrected_time};
 
 /// Checks an edit that this node will coordinate. Its condition and its update are checked by its round.
 pub(super) fn edit_task(

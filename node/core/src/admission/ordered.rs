@@ -9,7 +9,7 @@ use quoit_protocol::{Failure, FailureCode, Key};
 use quoit_ring::Table;
 
 use super::KeyMessage;
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 
 /// Refuses a request for a single key that bypasses the directory, or that could damage a manifest.
 pub(super) fn check_message(message: &KeyMessage, table: &Table) -> Result<(), Failure> {

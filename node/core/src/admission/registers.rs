@@ -14,14 +14,14 @@ use super::tasks::admit_task;
 use super::values::{adopt_context_time, content_of, open_context};
 use super::{RoutedWrite, adopt_client_time, ordered, rebuild_head, route_write};
 use crate::cluster::Cluster;
-use crate::coordinator::expiry::{ValueExpiry, corrected_time};
-use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, RULES_SINCE};
+use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage, PeerTask};
 use crate::shard::known_writes;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::{ValueExpiry, corrected_time};
 use crate::turn::rebuilds::Rebuild;
 
 /// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`] or

@@ -4,9 +4,9 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, NodeId, Preference, Quorum, QuorumError, TableOptions};
 
 use crate::cluster::Cluster;
-use crate::coordinator::expiry::rules;
-use crate::coordinator::operation::{Routing, not_done};
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::{Routing, not_done};
+use crate::turn::expiry::rules;
 
 /// The replicas that an operation may ask: the primaries and, in a sloppy table, the same number of fallbacks.
 pub(super) fn tally_of(

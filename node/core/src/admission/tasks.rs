@@ -7,13 +7,13 @@ use quoit_storage::version::Content;
 
 use super::RoutedWrite;
 use super::transactions::round_task;
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::{Origin, not_done};
 use crate::coordinator::register::{
     Action, Condition, NewValue, RegisterRequest, RegisterTask, Upkeep,
 };
+use crate::messages::operation::{Origin, not_done};
 use crate::messages::tasks::{KeyTask, PeerTask, PutCondition};
 use crate::turn::Turn;
+use crate::turn::expiry::ValueExpiry;
 
 /// The request with which a round carries out a task.
 pub(super) fn admit_task(

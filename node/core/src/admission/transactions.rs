@@ -12,13 +12,13 @@ use super::items::{check_task, edit_task};
 use super::registers::{action_of, adopt_begin, condition_of};
 use super::tasks::hidden_value;
 use super::{RoutedWrite, admit, stored_key_of, unknown_table};
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::{Origin, Routing, not_done};
 use crate::coordinator::register::{DecisionTask, PrepareTask, RegisterTask};
+use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::transactions::{PrepareKey, TransactionTask};
 use crate::replica::latest_ballot;
 use crate::transaction::CallParts;
 use crate::turn::Turn;
+use crate::turn::expiry::ValueExpiry;
 
 /// Checks a call of the client with this name. Its conditions and values are checked by its prepares.
 pub(crate) fn admit_call(

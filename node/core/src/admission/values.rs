@@ -7,9 +7,9 @@ use quoit_storage::version::{Content, VersionVector};
 
 use super::adopt_client_time;
 use crate::cluster::Cluster;
-use crate::coordinator::operation::not_done;
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::messages::context;
+use crate::messages::operation::not_done;
 use crate::turn::Turn;
 
 /// The versions that the context of a client's request covers.

@@ -5,9 +5,9 @@ use quoit_protocol::{Failure, FailureCode};
 
 use super::admit;
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::not_done;
-use crate::feed::lane::LaneId;
 use crate::feed::watch::LaneRead;
+use crate::messages::lane::LaneId;
+use crate::messages::operation::not_done;
 use crate::turn::Turn;
 
 /// Checks the read of a lane. With the read: whether the cluster record still has its feed.

@@ -4,7 +4,7 @@
 use quoit_ring::{Level, NodeId};
 
 use super::Cluster;
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 
 impl Cluster {
     /// Whether a node is in another datacenter than this one. Always `false` unless datacenters count separately.

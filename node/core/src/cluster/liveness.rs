@@ -1,5 +1,5 @@
 //! Which peers are connected and alive, and what their clocks say. This information may be wrong or late, so replication
-//! does not depend on it. The lease of rules does (`coordinator::expiry::rules`), and late information only shortens that lease.
+//! does not depend on it. The lease of rules does (`turn::expiry::rules`), and late information only shortens that lease.
 
 use std::collections::BTreeMap;
 

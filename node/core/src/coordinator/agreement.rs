@@ -7,7 +7,7 @@
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::version::{Dot, SiblingSet};
 
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 
 /// A replica's state of a key, with the floor under which it was read.
 type Answer = (NodeId, HybridTime, SiblingSet);

@@ -8,7 +8,7 @@ use quoit_protocol::change::Changed;
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got};
 use quoit_ring::NodeId;
 
-use crate::coordinator::operation::{Origin, Progress, not_done};
+use crate::messages::operation::{Origin, Progress, not_done};
 use crate::messages::tasks::TaskDone;
 use crate::time::Instant;
 use crate::turn::Turn;

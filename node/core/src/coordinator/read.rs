@@ -33,7 +33,7 @@
 //! replica whose set contains its dot. Values that are too large for one message come in several, and the client
 //! then gets a partial answer (see [`super::portion`]).
 //!
-//! **Joint configurations** (see [`crate::coordinator::quorum`]). A learner may answer without data. Such a learner holds the merged
+//! **Joint configurations** (see [`crate::cluster::quorum`]). A learner may answer without data. Such a learner holds the merged
 //! set only after read repair.
 
 mod asking;
@@ -54,10 +54,10 @@ use quoit_storage::version::{Dot, OutOfLineValue, VersionVector};
 
 use self::registers::Dissent;
 use super::floors::{Floors, understands_floors};
-use super::operation::{OperationId, Origin, Progress, Routing};
 use super::portion::{SplitMerge, gives_parts};
-use super::quorum::Tally;
 use super::{Repetition, describe_refusal, is_of_other_record, reading_order, too_few_answers};
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::shard::hedge_delay::HedgeDelays;

@@ -60,9 +60,9 @@ pub(crate) use self::request::{
     RegisterTask, Upkeep,
 };
 use super::describe_refusal;
-use super::operation::{OperationId, Progress, Routing};
-use super::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::event::Fence;
+use crate::messages::operation::{OperationId, Progress, Routing};
 use crate::messages::peer::Refusal;
 use crate::messages::tasks::LaneEvent;
 use crate::replica::ReplicaAnswer;

@@ -17,7 +17,7 @@
 //!
 //! **Descending pages** begin at the end of the range. "First", "next" and "after" then refer to that order.
 //!
-//! **Joint configurations** (see [`crate::coordinator::quorum`]). A learner may lack any row, so it is not asked for a page. If the
+//! **Joint configurations** (see [`crate::cluster::quorum`]). A learner may lack any row, so it is not asked for a page. If the
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
 mod direction;
@@ -36,16 +36,17 @@ use quoit_storage::layout::StoredKey;
 use self::merging::{MergedRow, Merging, Unmerged};
 use self::registers::KeyReads;
 use super::floors::{Floors, understands_floors};
-use super::operation::{OperationId, Origin, Progress, Routing};
-use super::quorum::Tally;
 use super::{
-    Repetition, describe_refusal, expiry, is_of_other_record, live_siblings, portion,
-    reading_order, too_few_answers,
+    Repetition, describe_refusal, is_of_other_record, live_siblings, portion, reading_order,
+    too_few_answers,
 };
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::{PeerPage, Refusal, WireRow};
 use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 /// Maximum number of rounds in one stretch. Each round asks the replicas for their pages: a second one is
 /// necessary if a value is missing, or if a replica's floor has refused a row.

@@ -17,8 +17,8 @@ use quoit_protocol::{
 use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
 
 use self::search::Search;
-use super::operation::{OperationId, Origin, Progress, not_done};
 use crate::event::Fence;
+use crate::messages::operation::{OperationId, Origin, Progress, not_done};
 use crate::replica::{PAGE_BYTES_MAX, ReplicaAnswer};
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -8,7 +8,7 @@ use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
 use smallvec::SmallVec;
 
-use super::operation::OperationId;
+use crate::messages::operation::OperationId;
 use crate::messages::peer::Refusal;
 use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;

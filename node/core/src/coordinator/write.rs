@@ -30,18 +30,18 @@ use quoit_storage::store::MutationOutcome;
 use quoit_storage::version::{Content, Dot, OutOfLineValue, VersionVector};
 use smallvec::{SmallVec, smallvec};
 
-use super::expiry::ValueExpiry;
-use super::operation::{OperationId, Origin, Progress, Routing, not_done};
-use super::quorum::Tally;
 use super::unacknowledged::UnacknowledgedWrite;
 use super::{SET_BYTES_MAX, describe_refusal, is_of_other_record, shortage_of};
+use crate::cluster::quorum::Tally;
 use crate::feed::states::offer_write;
+use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::Refusal;
 use crate::repair::hints::Hints;
 use crate::replica::{self, ReplicaAnswer};
 use crate::shard::dots::Dots;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::ValueExpiry;
 
 /// Maximum number of dots after the first. Concurrent writers of one key may each draw a greater dot than the
 /// others; this limit ends their competition.

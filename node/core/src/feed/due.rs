@@ -21,13 +21,13 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{DueKey, DueKeys, DueSearch};
 
 use self::list::{List, Report};
-use super::lane::LaneId;
-use crate::coordinator::expiry::corrected_time;
-use crate::coordinator::operation::Job;
 use crate::event::{CoreTask, StorageRequest};
+use crate::messages::lane::LaneId;
+use crate::messages::operation::Job;
 use crate::messages::tasks::{KeyTask, Offer, WireDot};
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAction, OwnRequest};
 
 /// How often the lists are searched while no pass is under way, in milliseconds. The store answers from memory.

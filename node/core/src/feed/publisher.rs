@@ -22,8 +22,8 @@ use quoit_protocol::Key;
 use quoit_ring::TableId;
 
 use self::steps::{Publisher, Purpose, Surroundings};
-use super::lane::LaneId;
-use crate::coordinator::operation::Job;
+use crate::messages::lane::LaneId;
+use crate::messages::operation::Job;
 use crate::messages::tasks::{KeyTask, Offer};
 use crate::random::Random;
 use crate::time::Instant;

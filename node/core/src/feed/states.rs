@@ -31,9 +31,9 @@ use quoit_ring::tracking::Phase;
 use quoit_ring::{NodeId, TableId, Token};
 
 use self::task::StateTask;
-use crate::coordinator::operation::{Origin, Progress};
 use crate::event::Effect;
 use crate::messages::flags::FlagAnswer;
+use crate::messages::operation::{Origin, Progress};
 use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{Offer, PeerTask};
 use crate::time::Instant;

@@ -11,7 +11,6 @@
 //! | `walk` | the steps of one sweep |
 //! | `clearance` | decides in which virtual nodes the replicas have all states that can still take effect |
 //! | `member` | answers the questions of sweepers |
-//! | `listing` | lists the keys of a replica, on a storage thread |
 //! | `comparison` | compares the lists of the replicas |
 //! | `rounds` | has rounds made for keys, and waits for the trims of their events |
 //! | `progress` | what another node needs to continue a sweep |
@@ -19,7 +18,6 @@
 
 mod clearance;
 mod comparison;
-pub(crate) mod listing;
 pub(crate) mod member;
 pub(crate) mod progress;
 mod rounds;
@@ -33,13 +31,13 @@ use quoit_ring::tracking::{Sweep, TrackingStep};
 use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
 
 use self::walk::{Surroundings, Walk};
-use crate::coordinator::expiry::corrected_time;
 use crate::event::Effect;
 use crate::messages::peer::PeerMessage;
 use crate::messages::sweeps::SweepAnswer;
 use crate::shard::pacing::Pacing;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAnswer, OwnMessage};
 
 /// Maximum number of sweeps that one node runs at a time. The others wait.

@@ -18,15 +18,15 @@ use quoit_ring::tracking::IndexDefinition;
 use quoit_ring::{Level, NodeId, RingKey};
 
 use self::candidates::Candidates;
-use super::messages::{PeerRows, RowRange, WireIndexRow};
 use crate::admission;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::coordinator::{
     OTHER_RECORD_MS, describe_refusal, is_of_other_record, reading_order, too_few_answers,
 };
 use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::Refusal;
+use crate::messages::rows::{PeerRows, RowRange, WireIndexRow};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -9,8 +9,8 @@ use quoit_ring::{HybridTime, NodeId, ShardId};
 use super::gathering::Question;
 use super::wishes::Wishes;
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::Job;
 use crate::event::ConnectionId;
+use crate::messages::operation::Job;
 use crate::messages::tasks::Offer;
 use crate::turn::own_requests::{OwnAnswer, OwnRequest};
 

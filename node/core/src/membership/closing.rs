@@ -29,7 +29,7 @@ use super::learner::{COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX
 use super::version::Version;
 use super::waits::Wait;
 use crate::cluster::Cluster;
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
 use crate::repair::recovery::Recovery;
 use crate::time::Instant;

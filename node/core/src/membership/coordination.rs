@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
 
 use crate::admission::RoutedWrite;
-use crate::coordinator::operation::Routing;
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::Routing;
 use crate::time::Instant;
 use crate::turn::Turn;
 

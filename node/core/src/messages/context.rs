@@ -16,7 +16,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Actor, Dot, VersionVector};
 use siphasher::sip::SipHasher13;
 
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 
 /// The context was made for another key, or is damaged. The client should read the key and use the new context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -11,13 +11,13 @@ use quoit_storage::layout::StoredKey;
 
 use crate::cluster::continuity::ContinuityState;
 use crate::cluster::record::RecordState;
-use crate::feed::lane::{Batch, LaneState};
 use crate::feed::sweep::progress;
 use crate::messages::context;
+use crate::messages::decision::Decision;
 use crate::messages::document::write_file;
+use crate::messages::lane::{Batch, LaneState};
 use crate::messages::peer::PeerMessage;
 use crate::repair::scrub::ScrubState;
-use crate::transaction::decision::Decision;
 
 const CLUSTER: ClusterId = ClusterId(7);
 const RING_KEY: RingKey = RingKey(1, 2);

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use quoit_protocol::Key;
+use quoit_protocol::Sibling;
 use quoit_ring::{HybridTime, TableId};
+use quoit_storage::version::SiblingSet;
 use serde::{Deserialize, Serialize};
 
 /// What an event says about its key.
@@ -74,4 +76,14 @@ impl WireFlag {
     pub(crate) fn needs_event(self, at: HybridTime) -> bool {
         self.is_changed || self.due <= at
     }
+}
+
+/// The result of a read of a key. A majority of the primaries holds the set.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct KeyState {
+    /// The set; its values are not needed.
+    pub(crate) set: SiblingSet,
+    /// The values that are live at the time `at`, as far as they fit into an answer.
+    pub(crate) siblings: Vec<Sibling>,
+    pub(crate) at: HybridTime,
 }

@@ -16,13 +16,13 @@ pub use crate::cluster::continuity::Life;
 pub use crate::cluster::record::messages::{
     Accept, Accepted, AskRecord, Ballot, Decided, NotMember, Prepare, Promise,
 };
-pub use crate::index::messages::{PeerRows, RowRange, RowsAnswer, WireIndexRow};
 pub use crate::messages::flags::{AskFlag, FlagAnswer};
 pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::holds::{PartReport, PartStage, RetirementReport};
 pub use crate::messages::parts::{
     Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
 };
+pub use crate::messages::rows::{PeerRows, RowRange, RowsAnswer, WireIndexRow};
 pub use crate::messages::sweeps::{
     KeyList, KeyRange, ListedKey, Obstacle, SweepAnswer, SweepQuestion,
 };

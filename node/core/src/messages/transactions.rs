@@ -28,7 +28,7 @@ pub enum TransactionTask {
         try_id: WireDot,
         /// When the call was begun.
         begun: HybridTime,
-        /// The encoded [`Decision`](crate::transaction::decision::Decision).
+        /// The encoded [`Decision`](crate::messages::decision::Decision).
         value: Bytes,
     },
     /// Make sure that no try up to this time can commit any more.

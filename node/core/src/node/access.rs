@@ -9,9 +9,9 @@ use quoit_ring::{ClusterRecord, NodeId};
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, OperatorChange};
-use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
 use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::operation::{Origin, not_done};
 use crate::time::Now;
 
 impl NodeCore {

@@ -8,8 +8,8 @@ use quoit_ring::backup::BackupChange;
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, OperatorChange};
-use crate::coordinator::operation::Origin;
 use crate::event::{Effect, Effects};
+use crate::messages::operation::Origin;
 use crate::time::Now;
 
 impl NodeCore {

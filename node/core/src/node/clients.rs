@@ -9,20 +9,20 @@ use quoit_storage::engine::Direction;
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::cluster::ClientRequestId;
-use crate::coordinator::expiry;
+use crate::cluster::quorum::Tally;
 use crate::coordinator::forward::ForwardOperation;
-use crate::coordinator::operation::{OperationId, Origin, Progress, not_done};
-use crate::coordinator::quorum::Tally;
 use crate::coordinator::read::{ReadOperation, ReadParts};
 use crate::coordinator::scan::{ScanOperation, ScanParts};
 use crate::coordinator::write::WriteOperation;
 use crate::event::{Asker, ConnectionId, CoreTask, Effect, Effects, StatusDetail, StorageRequest};
 use crate::member::gathering::Question;
+use crate::messages::operation::{OperationId, Origin, Progress, not_done};
 use crate::messages::peer::{Forward, PeerMessage};
 use crate::observer::trace::TracedRequest;
 use crate::shard::known_writes::{self, KnownWrite};
 use crate::shard::operations::Operation;
 use crate::time::Now;
+use crate::turn::expiry;
 
 impl NodeCore {
     /// Begins a client's request. The client's rights were checked before.

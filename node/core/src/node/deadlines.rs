@@ -1,4 +1,4 @@
-//! What the node does when a deadline has passed, and what it does at the end of every event.
+//! What the node does once a second, and what it does at the end of every event.
 
 use quoit_ring::NodeId;
 
@@ -10,7 +10,6 @@ use crate::repair::messages::CheckFragment;
 use crate::time::Now;
 use crate::turn::outbox::ScanRead;
 use crate::turn::rebuilds::Rebuild;
-use crate::turn::relays;
 
 /// Interval of the pings to all connected peers.
 const PING_EVERY_MS: u64 = 1_000;
@@ -20,97 +19,25 @@ const CLOCKS_WAIT_MS: u64 = 5_000;
 const OUTVOTING_PEERS: usize = 2;
 
 impl NodeCore {
-    /// Does everything that is due.
-    pub(super) fn on_deadline(&mut self, now: Now, effects: &mut Effects) {
-        while let Some(id) = self.shard.operations.due(now.instant) {
-            self.with_operation(id, now, effects, |operation, turn, lent| {
-                operation.on_deadline(turn, lent)
-            });
+    /// Does what is due once a second: checks the clock and the disk, and pings the peers.
+    pub(super) fn on_ping_due(&mut self, now: Now, effects: &mut Effects) {
+        self.cluster.process.resumed = self.cluster.process.last_resumed(now.instant);
+        self.cluster.process.next_ping = now.instant.plus_ms(PING_EVERY_MS);
+        self.check_clock(now);
+        self.shard.pending.storage.disk_watch.check();
+        self.shard.note_hanging_disk();
+        if self.stop_reason().is_none() {
+            self.ask_durable_sequence(now, effects);
+            self.save_refill_rate(now, effects);
         }
-        self.refuse_late_requests(now, effects);
-        let mut turn = turn!(self, now, effects);
-        self.shard.unacknowledged_writes.on_deadline(&mut turn, &mut self.shard.hints);
-        let unanswered = self.shard.pending.relays.on_deadline(now.instant);
-        let mut turn = turn!(self, now, effects);
-        relays::ask_unanswered(unanswered, &mut turn);
-        self.shard.publishers.on_deadline(&mut turn);
-        self.shard.watches.on_deadline(&mut turn);
-        self.shard.due.on_deadline(&mut turn);
-        self.shard.synced_tables.follow(&mut turn);
-        self.shard.state_tasks.on_deadline(&mut turn);
-        self.shard.register_keys.intents.on_deadline(&mut turn);
-        self.shard.transactions.on_deadline(&mut self.shard.dots, &mut turn);
-        self.choose_first_shards();
-        let mut events = Vec::new();
-        self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
-        if self.shard.holds.look_at.is_some_and(|at| at <= now.instant) {
-            self.advance_holds(now, effects);
-        }
-        self.advance_continuity(now, effects);
-        if self.cluster.continuity.is_confirmed() {
-            self.repair(now, effects);
-        }
-        if self.cluster.process.next_ping <= now.instant {
-            self.cluster.process.resumed = self.cluster.process.last_resumed(now.instant);
-            self.cluster.process.next_ping = now.instant.plus_ms(PING_EVERY_MS);
-            self.check_clock(now);
-            self.shard.pending.storage.disk_watch.check();
-            self.shard.note_hanging_disk();
-            if self.stop_reason().is_none() {
-                self.ask_durable_sequence(now, effects);
-                self.save_refill_rate(now, effects);
-            }
-            self.send_pings(now, effects);
-            self.share_record(now, effects);
-        }
+        self.send_pings(now, effects);
+        self.share_record(now, effects);
     }
 
     fn save_refill_rate(&mut self, now: Now, effects: &mut Effects) {
         if let Some(bytes) = self.observer.refills.take_unsaved() {
             let request = StorageRequest::Save { name: REFILL_FILE, bytes };
             turn!(self, now, effects).outbox.ask_storage_for_core(CoreTask::MinorDocument, request);
-        }
-    }
-
-    fn repair(&mut self, now: Now, effects: &mut Effects) {
-        let mut turn = turn!(self, now, effects);
-        self.shard.anti_entropy.on_deadline(
-            self.shard.recovery.is_under_way(),
-            &mut turn,
-            &mut self.shard.pacing,
-        );
-        self.shard.sweeps.on_deadline(&mut turn, &self.shard.pacing);
-        if self.shard.scrub.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            self.shard.scrub.on_deadline(
-                &mut turn,
-                &self.shard.pacing,
-                &self.shard.leftover_vnodes,
-            );
-        }
-        if self.shard.cleanup.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            self.shard.cleanup.on_deadline(&mut turn);
-        }
-        if self.shard.handoff.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            self.shard.handoff.on_deadline(
-                &mut turn,
-                &mut self.shard.dots,
-                &mut self.shard.hints,
-                &mut self.shard.pacing,
-            );
-        }
-        if self.shard.membership.next_transfer().is_some_and(|wake| wake <= now.instant) {
-            self.shard.membership.on_deadline(&mut turn, &mut self.shard.pacing);
-        }
-        if self.shard.settling.next_deadline().is_some_and(|wake| wake <= now.instant) {
-            let oldest_dot = self.shard.operations.oldest_dot();
-            self.shard.settling.on_deadline(
-                oldest_dot,
-                self.shard.due.earliest_flag(),
-                &mut turn,
-                &self.shard.hints,
-                &self.shard.leftover_vnodes,
-            );
         }
     }
 

@@ -6,9 +6,9 @@ use quoit_ring::{TableId, VnodeIndex};
 
 use super::{NodeCore, turn};
 use crate::admission::{self, IndexRead};
-use crate::coordinator::operation::{Origin, Progress};
 use crate::event::Effects;
 use crate::index::local::{LocalQuery, QueryParts};
+use crate::messages::operation::{Origin, Progress};
 use crate::shard::operations::Operation;
 use crate::time::Now;
 

@@ -7,12 +7,12 @@ use quoit_storage::layout::StoredKey;
 use super::clients::overloaded;
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage};
-use crate::coordinator::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
 use crate::event::{Effect, Effects};
-use crate::feed::lane::LaneId;
 use crate::feed::states;
 use crate::member::letters::Content;
 use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::lane::LaneId;
+use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{KeyTask, Offer, PeerTask, TaskDone};
 use crate::shard::operations::Operation;
@@ -77,6 +77,35 @@ impl NodeCore {
             OwnMessage::Appended(lane, state) => {
                 self.shard.watches.on_appended(lane, &state, &mut turn!(self, now, effects));
             }
+        }
+    }
+
+    /// Handles a message of a peer's jobs.
+    pub(super) fn on_job_message(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match message {
+            PeerMessage::Task(task) => {
+                self.on_task(Origin::Peer { node: from, request }, task, now, effects)
+            }
+            PeerMessage::TaskDone(done) => self.on_task_done(from, request, done, now, effects),
+            PeerMessage::Offer(offer) => {
+                self.shard.publishers.on_offer(*offer, &mut turn!(self, now, effects))
+            }
+            PeerMessage::AskFlag(_) | PeerMessage::FlagAnswer(_) => {
+                self.on_flag_message(from, request, message, now, effects);
+            }
+            sweep @ (PeerMessage::SweepQuestion(_) | PeerMessage::SweepAnswer(_)) => {
+                self.on_sweep_message((from, request), sweep, now, effects)
+            }
+            PeerMessage::PartReport(report) => self.on_part_report(from, *report, now, effects),
+            PeerMessage::RetirementReport(it) => self.on_retirement_report(from, *it, now, effects),
+            other => unreachable!("{other:?} is not about jobs"),
         }
     }
 

@@ -4,8 +4,8 @@ use quoit_protocol::members::MembersChange;
 use quoit_protocol::{Failure, FailureCode};
 
 use super::NodeCore;
-use crate::coordinator::operation::not_done;
 use crate::event::Effects;
+use crate::messages::operation::not_done;
 use crate::time::Now;
 
 impl NodeCore {

@@ -1,15 +1,17 @@
 //! Handlers for messages of peers, for lost connections, and the pings.
 
+mod repair;
+mod subject;
+
 use quoit_protocol::{ClientResponse, Failure};
 use quoit_ring::NodeId;
-use quoit_storage::engine::Direction;
 
+use self::subject::Subject;
 use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
-use crate::coordinator::operation::{OperationId, Origin, Progress};
 use crate::event::{Effect, Effects, Tag};
+use crate::messages::operation::{OperationId, Origin, Progress};
 use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
-use crate::repair::anti_entropy::serve::{ExchangeRequest, NotServed};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::shard::operations::Operation;
 use crate::time::Now;
@@ -40,199 +42,51 @@ impl NodeCore {
                 &mut self.shard.pacing,
             );
         }
-        match message {
-            PeerMessage::Read(read) => {
-                self.serve_peer(from, request, &ReplicaRequest::Read(read), now, effects);
-            }
-            PeerMessage::Merge(merge) => {
-                self.serve_peer(from, request, &ReplicaRequest::Merge(merge), now, effects);
-            }
-            PeerMessage::Page(page) => {
-                self.serve_peer(
-                    from,
-                    request,
-                    &ReplicaRequest::Page(page, Direction::Ascending),
-                    now,
-                    effects,
-                );
-            }
-            PeerMessage::PageDescending(page) => {
-                let page = ReplicaRequest::Page(page.0, Direction::Descending);
-                self.serve_peer(from, request, &page, now, effects);
-            }
-            PeerMessage::Rows(rows) => {
-                self.serve_peer(from, request, &ReplicaRequest::Rows(*rows), now, effects);
-            }
-            PeerMessage::RowsAnswer(answer) => {
-                self.adopt_peer_time(answer.time, now);
-                self.on_answer(from, request, ReplicaAnswer::Rows(answer.rows), now, effects);
-            }
-            PeerMessage::EmptyVnodes(asked) => {
-                self.serve_peer(from, request, &ReplicaRequest::EmptyVnodes(asked), now, effects);
-            }
-            PeerMessage::EmptyVnodesAnswer(answer) => {
-                self.adopt_peer_time(answer.time, now);
-                self.on_answer(
-                    from,
-                    request,
-                    ReplicaAnswer::EmptyVnodes(answer.empty),
-                    now,
-                    effects,
-                );
-            }
-            PeerMessage::PromiseKey(promise) => {
-                self.serve_peer(from, request, &ReplicaRequest::Promise(promise), now, effects);
-            }
-            PeerMessage::AcceptKey(accept) => {
-                self.serve_peer(from, request, &ReplicaRequest::Accept(accept), now, effects);
-            }
-            PeerMessage::Relay(relay) => self.on_relay(from, request, *relay, now, effects),
-            PeerMessage::Relayed(relayed) => self.on_relayed(*relayed, now, effects),
-            PeerMessage::ReadAnswer(answer) => {
-                self.adopt_peer_time(answer.time, now);
-                let floor = answer.floor.unwrap_or_default();
-                let answer = ReplicaAnswer::Read(answer.found, floor);
-                self.on_answer(from, request, answer, now, effects);
-            }
-            PeerMessage::MergeAnswer(answer) => {
-                self.adopt_peer_time(answer.time, now);
-                self.on_merge_answer(from, request, answer.merged, now, effects);
-            }
-            PeerMessage::PageAnswer(answer) => {
-                self.adopt_peer_time(answer.time, now);
-                let floor = answer.floor.unwrap_or_default();
-                let answer = ReplicaAnswer::Page(answer.page, floor);
-                self.on_answer(from, request, answer, now, effects);
-            }
-            PeerMessage::Forward(forward) => {
-                self.on_forward(from, request, KeyMessage::Write(forward.write), now, effects);
-            }
-            PeerMessage::ForwardChange(forward) => {
-                self.on_forward(from, request, KeyMessage::Change(forward.change), now, effects);
-            }
-            PeerMessage::ForwardEdit(forward) => {
-                self.on_forward(
-                    from,
-                    request,
-                    KeyMessage::Edit(Box::new(forward.edit)),
-                    now,
-                    effects,
-                );
-            }
-            PeerMessage::Task(task) => {
-                self.on_task(Origin::Peer { node: from, request }, task, now, effects)
-            }
-            PeerMessage::TaskDone(done) => self.on_task_done(from, request, done, now, effects),
-            PeerMessage::Offer(offer) => {
-                self.shard.publishers.on_offer(*offer, &mut turn!(self, now, effects))
-            }
-            PeerMessage::AskFlag(_) | PeerMessage::FlagAnswer(_) => {
-                self.on_flag_message(from, request, message, now, effects);
-            }
-            PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
-            PeerMessage::Forwarded(forwarded) => {
-                let result = forwarded.result.map(ClientResponse::from);
-                self.on_forwarded(from, request, result, now, effects);
-            }
-            PeerMessage::ChangeForwarded(forwarded) => {
-                let response = Box::new(forwarded.changed).into();
-                self.on_forwarded(from, request, Ok(response), now, effects);
-            }
-            PeerMessage::EditForwarded(forwarded) => {
-                let response = Box::new(forwarded.edited).into();
-                self.on_forwarded(from, request, Ok(response), now, effects);
-            }
-            PeerMessage::CompareRoots(it) => {
-                self.serve_exchange(from, request, ExchangeRequest::Roots(it), now, effects);
-            }
-            PeerMessage::CompareNodes(it) => {
-                self.serve_exchange(from, request, ExchangeRequest::Nodes(it), now, effects);
-            }
-            PeerMessage::Reconcile(it) => {
-                self.serve_exchange(from, request, ExchangeRequest::Reconcile(it), now, effects);
-            }
-            PeerMessage::Push(it) => {
-                self.serve_exchange(from, request, ExchangeRequest::Push(it), now, effects);
-            }
-            PeerMessage::HandOver(it) => {
-                self.serve_exchange(from, request, ExchangeRequest::HandOver(it), now, effects);
-            }
-            PeerMessage::Pushed(pushed) if self.shard.handoff.awaits(from, request) => {
-                self.adopt_peer_time(pushed.time, now);
-                let mut turn = turn!(self, now, effects);
-                self.shard.handoff.on_answer(
-                    from,
-                    request,
-                    pushed,
-                    &mut turn,
-                    &mut self.shard.hints,
-                );
-            }
-            answer @ (PeerMessage::RootsCompared(_)
-            | PeerMessage::NodesCompared(_)
-            | PeerMessage::Reconciled(_)
-            | PeerMessage::Pushed(_)) => {
-                let mut turn = turn!(self, now, effects);
-                self.shard.anti_entropy.on_peer(
-                    from,
-                    request,
-                    answer,
-                    &mut turn,
-                    &mut self.shard.pacing,
-                );
-            }
-            PeerMessage::AskPromise(ask) => {
-                self.adopt_peer_time(ask.time, now);
-                // A change that a feed lacks delays the promise as a write in progress does.
-                let oldest_dot = self.shard.operations.oldest_dot();
-                let oldest_dot = oldest_dot.into_iter().chain(self.shard.due.earliest_flag()).min();
-                let mut turn = turn!(self, now, effects);
-                self.shard.settling.on_ask_promise(
-                    (from, request),
-                    &ask,
-                    oldest_dot,
-                    &mut turn,
-                    &self.shard.hints,
-                    &self.shard.leftover_vnodes,
-                );
-            }
-            PeerMessage::Promised(promised) => {
-                self.adopt_peer_time(promised.time, now);
-                self.shard.settling.on_promised(from, request, &promised, now.instant);
-            }
-            PeerMessage::CheckFragment(check) => {
-                self.check_fragment(self.cluster.own(), check, now, effects)
-            }
-            PeerMessage::Settle(settle) => {
-                self.adopt_peer_time(settle.time, now);
-                let mut turn = turn!(self, now, effects);
-                if let Err(what) = self.shard.settling.on_settle(from, settle, &mut turn) {
-                    turn.refuse_malformed(from, what);
+        match Subject::of(message) {
+            Subject::Request(it) => self.serve_peer(from, request, &it, now, effects),
+            Subject::Answer(time, answer) => {
+                self.adopt_peer_time(time, now);
+                match answer {
+                    ReplicaAnswer::Merge(it) => {
+                        self.on_merge_answer(from, request, it, now, effects)
+                    }
+                    answer => self.on_answer(from, request, answer, now, effects),
                 }
             }
-            sweep @ (PeerMessage::SweepQuestion(_) | PeerMessage::SweepAnswer(_)) => {
-                self.on_sweep_message((from, request), sweep, now, effects)
+            Subject::Forward(it) => self.on_forward(from, request, it, now, effects),
+            Subject::Forwarded(it) => self.on_forwarded(from, request, it, now, effects),
+            Subject::Exchange(it) => self.serve_exchange(from, request, it, now, effects),
+            Subject::Repair(it) => self.on_repair_message(from, request, it, now, effects),
+            Subject::Jobs(it) => self.on_job_message(from, request, it, now, effects),
+            Subject::Member(it) => self.on_member_message(from, request, it, now, effects),
+            Subject::Record(it) => {
+                let mut events = Vec::new();
+                let consensus = &mut self.cluster.consensus;
+                consensus.on_message(from, request, it, now.instant, effects, &mut events);
+                self.on_record_events(events, now, effects);
             }
-            PeerMessage::PartReport(report) => self.on_part_report(from, *report, now, effects),
-            PeerMessage::RetirementReport(it) => self.on_retirement_report(from, *it, now, effects),
+        }
+    }
+
+    fn on_member_message(
+        &mut self,
+        from: NodeId,
+        request: u64,
+        message: PeerMessage,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match message {
+            PeerMessage::Relay(relay) => self.on_relay(from, request, *relay, now, effects),
+            PeerMessage::Relayed(relayed) => self.on_relayed(*relayed, now, effects),
+            PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Ping(ping) => self.on_ping(from, &ping, now, effects),
             PeerMessage::Stopped(_) => self.on_peer_stopped(from, now, effects),
             PeerMessage::TakeOver(ask) => self.on_take_over(from, request, &ask, now, effects),
             // `Hello` and `Welcome` belong to the handshake, which the driver has completed. `membership` has taken
-            // every `TookOver` above.
+            // every `TookOver` before.
             PeerMessage::Hello(_) | PeerMessage::Welcome(_) | PeerMessage::TookOver(_) => {}
-            record @ (PeerMessage::Prepare(_)
-            | PeerMessage::Promise(_)
-            | PeerMessage::Accept(_)
-            | PeerMessage::Accepted(_)
-            | PeerMessage::Decided(_)
-            | PeerMessage::AskRecord(_)
-            | PeerMessage::NotMember(_)) => {
-                let mut events = Vec::new();
-                let consensus = &mut self.cluster.consensus;
-                consensus.on_message(from, request, record, now.instant, effects, &mut events);
-                self.on_record_events(events, now, effects);
-            }
+            other => unreachable!("{other:?} is not about members"),
         }
     }
 
@@ -320,60 +174,6 @@ impl NodeCore {
         let is_relayed = self.shard.pending.relays.on_answer(from, request);
         self.observer.counters.relayed_writes += u64::from(is_relayed);
         self.on_answer(from, request, ReplicaAnswer::Merge(merged), now, effects);
-    }
-
-    /// Serves one step of an exchange that a peer has begun.
-    fn serve_exchange(
-        &mut self,
-        from: NodeId,
-        request: u64,
-        message: ExchangeRequest,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        let head = *message.head();
-        self.adopt_peer_time(head.time, now);
-        if let ExchangeRequest::Roots(roots) = &message {
-            self.hasten_refill(&roots.giving_up, head.placement, now);
-        }
-        let mut turn = turn!(self, now, effects);
-        let kind = message.kind();
-        let distrust = |vnode| self.shard.recovery.distrust(vnode);
-        let waits_for_writes = message.first_comparisons().iter().any(|&compared| {
-            self.shard.membership.coordination.delays_removal(compared, &turn)
-                && self.shard.operations.is_writing(|vnode| vnode == compared.0)
-        });
-        let is_hint = matches!(message, ExchangeRequest::HandOver(_));
-        let exceeds_share = message.exceeds_share(&turn, &mut self.shard.pacing);
-        let gives_up_first = match (&message, &mut self.shard.anti_entropy.removal) {
-            (ExchangeRequest::Roots(roots), Some(own)) => {
-                own.on_announced(from, &roots.giving_up, &turn)
-            }
-            _ => false,
-        };
-        let refusal = match turn.cluster.record() {
-            _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
-            _ if gives_up_first => Refusal::Recovering,
-            _ if turn.is_storage_full() || turn.outbox.is_disk_hanging() => Refusal::Overloaded,
-            _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
-            _ if turn.cluster.is_relabelling && !is_hint => Refusal::WrongConfiguration,
-            Err(_) => Refusal::WrongConfiguration,
-            Ok(record) => match message.admit(record, turn.cluster.replica(), from, distrust) {
-                Ok(storage) => {
-                    let until = now.instant.plus_ms(u64::from(head.deadline_ms));
-                    return turn.outbox.ask_storage(
-                        Tag::PeerExchange { from, request, is_hint },
-                        storage,
-                        until,
-                    );
-                }
-                Err(NotServed::Malformed(what)) => return turn.refuse_malformed(from, what),
-                Err(NotServed::OtherRecord) => Refusal::WrongConfiguration,
-                Err(NotServed::Recovering) => Refusal::Recovering,
-            },
-        };
-        let message = kind.refused(refusal, turn.time());
-        turn.outbox.push(Effect::ToPeer { to: from, request, message });
     }
 
     /// A peer has forwarded a client's request to this node.
@@ -473,30 +273,6 @@ impl NodeCore {
         // First, so that no operation below turns to the lost peer again.
         self.cluster.liveness.on_disconnected(node);
         self.give_up_on(node, now, effects);
-    }
-
-    /// Ends all that waits for a peer which counts as disconnected.
-    pub(super) fn give_up_on(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
-        self.shard.pending.silences.end(node);
-        self.shard.register_keys.in_transit.on_peer_lost(node);
-        self.shard.holds.parts.on_peer_lost(node);
-        for id in self.shard.operations.ids() {
-            self.with_operation(id, now, effects, |operation, turn, lent| {
-                operation.on_peer_lost(node, turn, lent)
-            });
-        }
-        let mut turn = turn!(self, now, effects);
-        self.shard.register_keys.intents.on_peer_lost(node, &mut turn);
-        self.shard.anti_entropy.on_peer_lost(node, &mut turn);
-        self.shard.membership.on_peer_lost(node, &mut turn);
-        self.shard.sweeps.on_peer_lost(node, &mut turn, &self.shard.pacing);
-        self.shard.handoff.on_peer_lost(node, &turn, &mut self.shard.hints);
-        self.shard.unacknowledged_writes.on_peer_lost(node, &mut turn, &mut self.shard.hints);
-        let unanswered = self.shard.pending.relays.on_peer_lost(node);
-        let mut turn = turn!(self, now, effects);
-        relays::ask_unanswered(unanswered, &mut turn);
-        // If the node is a learner, its moves are abandoned after a while.
-        self.wake_membership(now);
     }
 
     fn on_ping(&mut self, from: NodeId, ping: &Ping, now: Now, effects: &mut Effects) {

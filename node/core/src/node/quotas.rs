@@ -11,7 +11,7 @@ use quoit_protocol::{ClientRequest, Failure, FailureCode};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 use crate::time::Now;
 
 /// The pause that a full table asks for, in milliseconds. Only older clients try again.

@@ -15,12 +15,12 @@ use super::clients::overloaded;
 use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::coordinator::register::{
     PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
 use crate::messages::handshake::LAYOUT_SINCE;
+use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
 use crate::shard::intent_waits::try_has_ended;
 use crate::shard::key_queues::KeyRequest;

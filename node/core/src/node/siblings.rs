@@ -9,12 +9,12 @@ use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
 use super::clients::overloaded;
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Asker, Effect, Effects, StatusDetail};
 use crate::member::gathering::{Gathered, Question};
 use crate::member::letters::{Content, Letter};
 use crate::member::wishes::{self, Wishes};
 use crate::messages::handshake::EXTENSION_SINCE;
+use crate::messages::operation::{Origin, not_done};
 use crate::time::Now;
 use crate::turn::own_requests::OwnMessage;
 

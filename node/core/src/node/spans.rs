@@ -7,9 +7,9 @@ use quoit_ring::TableId;
 use super::clients::overloaded;
 use super::{NodeCore, turn};
 use crate::admission;
-use crate::coordinator::operation::Origin;
 use crate::coordinator::span::SpanExport;
 use crate::event::Effects;
+use crate::messages::operation::Origin;
 use crate::shard::operations::Operation;
 use crate::time::Now;
 

@@ -3,9 +3,9 @@
 use quoit_storage::store::MutationOutcome;
 
 use super::{NodeCore, turn};
-use crate::coordinator::operation::{OperationId, Progress};
 use crate::event::{CoreTask, Effect, Effects, StatusDetail, StorageAnswer, Tag};
 use crate::feed::states;
+use crate::messages::operation::{OperationId, Progress};
 use crate::repair::anti_entropy::{Wanted, serve};
 use crate::replica;
 use crate::shard::operations::Operation;

@@ -7,8 +7,8 @@ use super::{NodeCore, turn};
 use crate::admission;
 use crate::cluster::ClientRequestId;
 use crate::cluster::record::{ChangeResult, OwnSteps, RecordEvent};
-use crate::coordinator::operation::{Origin, not_done};
 use crate::event::{Effect, Effects};
+use crate::messages::operation::{Origin, not_done};
 use crate::time::Now;
 
 impl NodeCore {

@@ -8,8 +8,8 @@ use quoit_storage::version::Dot;
 use super::{NodeCore, turn};
 use crate::admission;
 use crate::cluster::record::OwnSteps;
-use crate::coordinator::operation::Origin;
 use crate::event::Effects;
+use crate::messages::operation::Origin;
 use crate::time::Now;
 use crate::transaction::CallParts;
 

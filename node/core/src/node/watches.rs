@@ -5,8 +5,8 @@ use quoit_protocol::feed::{LaneOutcome, LanePage, ReadLane};
 use super::{NodeCore, turn};
 use crate::admission;
 use crate::cluster::ClientRequestId;
-use crate::coordinator::operation::Origin;
 use crate::event::Effects;
+use crate::messages::operation::Origin;
 use crate::time::Now;
 
 impl NodeCore {

@@ -13,7 +13,7 @@ use quoit_protocol::facts::Label;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Stage, StageKind, TraceId};
 use quoit_ring::{ClusterRecord, Level, NodeId};
 
-use crate::coordinator::operation::{OperationId, Origin};
+use crate::messages::operation::{OperationId, Origin};
 use crate::messages::peer::PeerStages;
 use crate::storage::tag::Tag;
 use crate::time::Instant;

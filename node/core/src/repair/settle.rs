@@ -78,7 +78,6 @@ use self::round::{KnownKinds, Round, leader};
 use super::anti_entropy::Merged;
 use super::hints::Hints;
 use super::messages::Settle;
-use crate::coordinator::expiry;
 use crate::event::{Effect, StorageAnswer, StorageRequest};
 use crate::random::Random;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
@@ -86,6 +85,7 @@ use crate::shard::pacing::Pacing;
 use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 /// Pause between two looks at what is settled, in milliseconds.
 const CHECK_MS: u64 = 1_000;

@@ -5,7 +5,7 @@ use quoit_ring::{NodeId, VnodeIndex};
 use quoit_storage::version::Dot;
 
 use super::actors::Actors;
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 use crate::random::Random;
 use crate::turn::Turn;
 
@@ -61,7 +61,7 @@ mod tests {
     use quoit_ring::{HybridTime, WallTime};
 
     use super::*;
-    use crate::coordinator::operation::Routing;
+    use crate::messages::operation::Routing;
     use crate::messages::peer::PeerMerge;
     use crate::replica::ReplicaRequest;
     use crate::turn::bench::{Bench, record};

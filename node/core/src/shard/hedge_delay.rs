@@ -9,8 +9,8 @@
 use hdrhistogram::Histogram;
 use quoit_ring::NodeId;
 
+use crate::cluster::quorum::Tally;
 use crate::config::CoreConfig;
-use crate::coordinator::quorum::Tally;
 use crate::time::Instant;
 use crate::turn::Turn;
 

@@ -14,11 +14,11 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, Intent, Try};
 
 use super::key_queues::KeyRequest;
-use crate::coordinator::expiry::corrected_time;
-use crate::coordinator::operation::not_done;
 use crate::coordinator::register::{ROUND_EDITS_BYTES_MAX, RegisterRequest};
+use crate::messages::operation::not_done;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::OwnMessage;
 
 /// Maximum number of requests that wait for one key.

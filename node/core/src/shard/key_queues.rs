@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use quoit_protocol::Key;
 use quoit_storage::layout::StoredKey;
 
-use crate::coordinator::operation::Routing;
 use crate::coordinator::register::{
     ROUND_EDITS_BYTES_MAX, ROUND_REQUESTS_MAX, RegisterRequest, RegisterTask,
 };
+use crate::messages::operation::Routing;
 use crate::time::Instant;
 
 /// Maximum number of requests that wait for one key.
@@ -153,7 +153,7 @@ impl KeyQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coordinator::operation::Origin;
+    use crate::messages::operation::Origin;
     use quoit_ring::{ConfigurationNumber, TableId, Token, VnodeIndex};
 
     fn request(name: &'static [u8], deadline: u64, task: RegisterTask) -> KeyRequest {

@@ -7,7 +7,7 @@ use std::hash::Hasher;
 use quoit_protocol::{Expiry, Write, WriteId, Written};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-use crate::coordinator::operation::OperationId;
+use crate::messages::operation::OperationId;
 
 /// The id under which a write is remembered: a hash of the write, keyed with the client's write id. So a different
 /// write with the same write id, from a session that drew the same random numbers, is not taken for a repetition.

@@ -14,7 +14,7 @@ use quoit_storage::small_file::SmallFile;
 use quoit_storage::store::{MutationOutcome, PageRange, ReadResult, Reader, RowSearch, Writer};
 
 use super::{StorageAnswer, StorageRequest, TreeLevel};
-use crate::index::messages::RowRange;
+use crate::messages::rows::RowRange;
 use crate::storage::tag::Tag;
 
 /// Approximate maximum size of a page of a local index.

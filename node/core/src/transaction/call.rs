@@ -21,7 +21,7 @@ use quoit_storage::version::{DecisionKey, Try};
 
 use super::Ticket;
 use super::ending::Endings;
-use crate::coordinator::operation::{Job, Origin, Progress, not_done};
+use crate::messages::operation::{Job, Origin, Progress, not_done};
 use crate::messages::tasks::WireDot;
 use crate::shard::dots::Dots;
 use crate::time::Instant;
@@ -47,7 +47,7 @@ pub(crate) struct CallParts {
     /// See [`DecisionKey::client`].
     pub(crate) client: u64,
     pub(crate) begun: HybridTime,
-    /// See [`Decision::request_hash`](super::decision::Decision::request_hash).
+    /// See [`Decision::request_hash`](crate::messages::decision::Decision::request_hash).
     pub(crate) request_hash: u64,
     pub(crate) is_named: bool,
     pub(crate) is_repeated: bool,

@@ -15,13 +15,13 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{DecisionKey, Dot, Try};
 
 use super::Ticket;
-use super::decision::{Decision, key_of};
-use crate::coordinator::expiry::corrected_time;
-use crate::coordinator::operation::{Job, Progress};
+use crate::messages::decision::{Decision, key_of};
+use crate::messages::operation::{Job, Progress};
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone, WireDot};
 use crate::messages::transactions::TransactionTask;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnMessage, OwnRequest};
 
 /// Deadline of a task, in milliseconds.

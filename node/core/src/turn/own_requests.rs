@@ -9,9 +9,9 @@ use quoit_ring::{Level, TableId};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{DecisionKey, Dot, Try};
 
-use crate::coordinator::operation::Job;
-use crate::feed::lane::{LaneId, LaneState};
-use crate::feed::states::event::KeyState;
+use crate::messages::flags::KeyState;
+use crate::messages::lane::{LaneId, LaneState};
+use crate::messages::operation::Job;
 use crate::messages::peer::PeerMessage;
 use crate::messages::tasks::{KeyTask, Offer, TaskDone};
 use crate::time::Instant;

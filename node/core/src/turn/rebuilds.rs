@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use quoit_protocol::Key;
 use quoit_ring::NodeId;
 
-use crate::coordinator::operation::Routing;
+use crate::messages::operation::Routing;
 
 /// Maximum number of rebuilds that wait or run. Further requests are ignored: a key that is still incomplete when
 /// it is next read, repaired or scrubbed requests its rebuild again.

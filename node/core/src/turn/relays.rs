@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use quoit_ring::{ClusterRecord, NodeId, REPLICAS_MAX};
 
 use super::Turn;
-use crate::coordinator::operation::OperationId;
 use crate::event::Effect;
+use crate::messages::operation::OperationId;
 use crate::messages::peer::{PeerHead, Relay, Relayed, RelayedRequest};
 use crate::replica::ReplicaRequest;
 use crate::time::Instant;

@@ -9,7 +9,7 @@ mod sweeps;
 mod watching;
 
 use bytes::Bytes;
-use quoit_core::feed::lane::{Batch, FIRST_NUMBER, LaneId, LaneState};
+use quoit_core::lane::{Batch, FIRST_NUMBER, LaneId, LaneState};
 use quoit_protocol::feed::{EventKind, FeedEvent};
 use quoit_protocol::{ChangeTables, ClientResponse, Key, Sibling, TableChange};
 use quoit_ring::tracking::{FeedOptions, Lane, LaneCount, Tracking, TrackingChange};

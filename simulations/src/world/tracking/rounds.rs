@@ -1,7 +1,7 @@
 //! What the checkers see of rounds: the states that replicas are asked to accept, and those that they hold.
 
 use quoit_core::event::StorageAnswer;
-use quoit_core::feed::lane::{Batch, LaneId, LaneState};
+use quoit_core::lane::{Batch, LaneId, LaneState};
 use quoit_protocol::Key;
 use quoit_protocol::index::EntryContent;
 use quoit_ring::tracking::{FeedId, Lane};
@@ -190,7 +190,7 @@ impl Role {
         match LaneId::of_state_key(&key) {
             Some(LaneId { lane, .. }) => Self::Lane(owner, lane),
             None if key.partition.len() == size_of::<TableId>() => Self::Progress,
-            // The format is described in `quoit_core::feed::lane`.
+            // The format is described in `quoit_core::lane`.
             None => {
                 let feed = key.partition[5..13].try_into().expect("eight bytes");
                 let (lane, feed) = (Lane(key.partition[4]), FeedId(u64::from_be_bytes(feed)));

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quoit_core::decision::{Decision, committed_pair, key_of};
 use quoit_core::event::{Event as CoreEvent, PartEvent, PartStep};
-use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
 use quoit_protocol::{Key, SharedRecord};
 use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, NodeId};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};

@@ -1,6 +1,6 @@
 //! What the checkers of transactions see of the states of keys and decisions.
 
-use quoit_core::transaction::decision::Decision;
+use quoit_core::decision::Decision;
 use quoit_ring::{ClusterRecord, NodeId, TableId};
 use quoit_simulated_cluster::{SimulatedCluster, index_of};
 use quoit_storage::layout::StoredKey;

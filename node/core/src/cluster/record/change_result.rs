@@ -2,7 +2,7 @@
 
 use quoit_protocol::{Failure, FailureCode};
 
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 
 /// The result of a change.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,7 +6,7 @@ use quoit_ring::{ConflictPolicy, NodeId};
 use quoit_storage::codec;
 
 use super::{Phase, ReadOperation};
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::turn::Turn;
 
 impl ReadOperation {

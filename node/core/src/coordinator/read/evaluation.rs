@@ -9,11 +9,11 @@ use quoit_storage::version::{Dot, SiblingSet};
 
 use super::super::{encode_to_send, live_siblings, portion};
 use super::{LATE_ANSWERS_MS, Phase, ReadOperation};
-use crate::coordinator::expiry;
-use crate::coordinator::operation::{Origin, Progress};
 use crate::messages::context;
+use crate::messages::operation::{Origin, Progress};
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 impl ReadOperation {
     /// Merges the answers, once there are enough, and takes the next step. Each step but the last leads back here

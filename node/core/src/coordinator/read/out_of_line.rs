@@ -9,7 +9,7 @@ use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 
 use super::super::portion;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::messages::peer::{Refusal, WireSet, out_of_line_values};
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;

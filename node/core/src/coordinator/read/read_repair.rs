@@ -9,7 +9,7 @@ use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
 use crate::coordinator::is_of_other_record;
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::messages::peer::Refusal;
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;

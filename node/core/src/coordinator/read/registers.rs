@@ -15,11 +15,11 @@ use quoit_storage::layout::StoredKey;
 use super::super::agreement::agreed;
 use super::super::register::{RegisterRequest, RegisterTask, has_expired};
 use super::{Phase, ReadOperation};
-use crate::coordinator::expiry;
-use crate::coordinator::operation::{Progress, Routing};
+use crate::messages::operation::{Progress, Routing};
 use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 /// Whether the answers of a majority have differed, so that no state had a majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use quoit_protocol::Failure;
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{Phase, ReadOperation, ReadParts};
 use crate::admission;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
+use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
 impl ReadOperation {

@@ -14,16 +14,16 @@ use smallvec::SmallVec;
 use super::super::ValueMissing;
 use super::compute::{Basis, Bookkeeping, EditReport, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
-use crate::coordinator::expiry::{self, rules};
-use crate::coordinator::operation::{Origin, Progress, not_done};
 use crate::event::{StorageRequest, Tag};
 use crate::messages::context;
+use crate::messages::operation::{Origin, Progress, not_done};
 use crate::messages::peer::{PeerAccept, wire_values};
 use crate::repair::hints::Hints;
 use crate::replica::ReplicaRequest;
 use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::shard::states_in_transit::may_be_overtaken;
 use crate::time::Instant;
+use crate::turn::expiry::{self, rules};
 use crate::turn::{Turn, relays};
 
 /// What the outcomes of the requests still depend on.

@@ -10,9 +10,9 @@ use super::{
     Step, WaitingRequest,
 };
 use crate::admission;
-use crate::coordinator::operation::{Progress, not_done};
 use crate::coordinator::too_few_answers;
 use crate::membership::rebuild_tally;
+use crate::messages::operation::{Progress, not_done};
 use crate::messages::peer::PeerHead;
 use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::turn::Turn;

@@ -9,11 +9,11 @@ use quoit_storage::version::{Intent, SiblingSet};
 
 use super::compute::Verdict;
 use super::{RegisterOperation, RegisterTask, Upkeep, WaitingRequest};
-use crate::coordinator::expiry::corrected_time;
+use crate::messages::decision;
 use crate::shard::key_queues::KeyRequest;
 use crate::shard::register_keys::RegisterKeys;
-use crate::transaction::decision;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::OwnMessage;
 
 impl RegisterOperation {

@@ -29,8 +29,8 @@ pub(super) use self::edits::EditReport;
 pub(super) use self::events::Bookkeeping;
 use super::super::{ValueMissing, sibling};
 use super::{Action, Condition, NewValue, PerRequest, RegisterTask, WaitingRequest};
-use crate::coordinator::expiry::{ValueExpiry, rules};
 use crate::messages::transactions::Finding;
+use crate::turn::expiry::{ValueExpiry, rules};
 
 /// Maximum length of a number that can be added to: that of the least number of 64 bits, with its sign.
 const NUMBER_BYTES_MAX: usize = 20;

@@ -13,8 +13,8 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
 use super::{RegisterOperation, RegisterTask, Step};
-use crate::coordinator::operation::Progress;
 use crate::coordinator::too_few_answers;
+use crate::messages::operation::Progress;
 use crate::messages::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
 use crate::replica::ReplicaRequest;
 use crate::shard::register_keys::LentToRound;

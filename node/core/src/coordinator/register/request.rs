@@ -6,9 +6,9 @@ use quoit_ring::{Epoch, HybridTime};
 use quoit_storage::version::{ChangeName, Content, Dot, EventId, Try};
 
 use super::BlindWindow;
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::Origin;
+use crate::messages::operation::Origin;
 use crate::time::Instant;
+use crate::turn::expiry::ValueExpiry;
 
 /// A request for a key, which a round carries out.
 #[derive(Debug, Clone)]

@@ -7,11 +7,11 @@ use quoit_storage::codec;
 use quoit_storage::version::SiblingSet;
 
 use super::{RegisterOperation, RegisterTask, WaitingRequest};
-use crate::coordinator::expiry;
 use crate::shard::briefly_reserved_keys::BrieflyReservedKeys;
 use crate::shard::register_keys::RegisterKeys;
 use crate::shard::reserved_keys::{Reserved, ReservedKeys, Term};
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 impl RegisterOperation {
     /// The latest state of the key, if the replicas have reserved the key for this node until after the ballot of this

@@ -8,7 +8,7 @@ use quoit_storage::engine::Direction;
 
 use super::ScanParts;
 use crate::cluster::Cluster;
-use crate::coordinator::operation::not_done;
+use crate::messages::operation::not_done;
 
 /// First version of the peer protocol that has descending pages.
 const DESCENDING_SINCE: u16 = 7;

@@ -13,8 +13,8 @@ use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, Version};
 use super::super::floors::Floors;
 use super::super::portion;
 use super::super::{SET_BYTES_MAX, encode_to_send};
-use crate::coordinator::expiry::rules;
 use crate::messages::peer::{WireRow, WireSet, out_of_line_values};
+use crate::turn::expiry::rules;
 
 /// A key's merged set, and which replicas hold it.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use super::super::floors::is_refused_by_floor;
 use super::{ScanOperation, WRITE_BACK_SLOT};
 use crate::coordinator::floors::under_floor;
 use crate::coordinator::is_of_other_record;
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::messages::peer::{PeerMerge, Refusal, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;

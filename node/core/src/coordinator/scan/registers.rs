@@ -15,10 +15,10 @@ use super::super::{Repetition, SET_BYTES_MAX};
 use super::ScanOperation;
 use super::merging::MergedRow;
 use crate::admission;
-use crate::coordinator::expiry::{self, rules};
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::replica::PAGE_BYTES_MAX;
 use crate::turn::Turn;
+use crate::turn::expiry::{self, rules};
 
 /// Maximum number of reads of one scan that are in progress.
 const READS_MAX: usize = 16;

@@ -12,9 +12,9 @@ use quoit_ring::{NodeId, VnodeIndex};
 
 use super::SpanParts;
 use crate::admission::settled_tally;
-use crate::coordinator::operation::Routing;
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
 use crate::event::Fence;
+use crate::messages::operation::Routing;
 use crate::messages::spans::{EMPTY_VNODES_SINCE, PeerEmptyVnodes};
 use crate::replica::ReplicaRequest;
 use crate::time::Instant;

@@ -10,7 +10,7 @@ use quoit_storage::version::{Actor, Dot};
 
 use super::super::describe_refusal;
 use super::WriteOperation;
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::messages::peer::{PeerRead, Refusal, WireSet};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;

@@ -9,8 +9,8 @@ use quoit_ring::NodeId;
 use super::super::OTHER_RECORD_MS;
 use super::WriteOperation;
 use crate::admission;
-use crate::coordinator::operation::{Progress, Routing};
-use crate::coordinator::quorum::Tally;
+use crate::cluster::quorum::Tally;
+use crate::messages::operation::{Progress, Routing};
 use crate::turn::Turn;
 
 impl WriteOperation {

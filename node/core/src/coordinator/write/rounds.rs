@@ -8,13 +8,13 @@ use quoit_storage::store::{Change, FallbackWrite, Mutation};
 use quoit_storage::version::{SiblingSet, Version};
 
 use super::WriteOperation;
-use crate::coordinator::expiry;
-use crate::coordinator::operation::Progress;
 use crate::event::{StorageRequest, Tag};
 use crate::messages::context::writes_of;
+use crate::messages::operation::Progress;
 use crate::repair::hints::Hints;
 use crate::shard::dots::Dots;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 impl WriteOperation {
     /// Begins a round: draws a dot and asks replicas to merge the write under it.

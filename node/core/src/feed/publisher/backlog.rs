@@ -14,7 +14,7 @@ use quoit_ring::tracking::Tracking;
 use quoit_ring::{Epoch, HybridTime};
 
 use super::batch::{BATCH_BYTES_MAX, Room};
-use crate::feed::lane::LaneState;
+use crate::messages::lane::LaneState;
 use crate::messages::tasks::{LaneEvent, TaskDone, WireEventId};
 
 /// Maximum number of appended events that are remembered. An offer that is older than all of them needs a read.

@@ -3,11 +3,11 @@
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::{Feed, Tracking};
 
-use crate::coordinator::expiry::{corrected_time, rules};
-use crate::feed::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
 use crate::messages::handshake::RULES_SINCE;
+use crate::messages::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
 use crate::messages::tasks::LaneEvent;
 use crate::turn::Turn;
+use crate::turn::expiry::{corrected_time, rules};
 
 /// Maximum size of a batch with more than one event.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -11,8 +11,8 @@ use quoit_protocol::{Key, Sibling};
 use quoit_ring::tracking::{FeedId, Index, Phase};
 use quoit_ring::{HybridTime, RingKey, Table, TableId};
 
-use crate::feed::lane::{LaneId, LaneState};
 use crate::messages::flags::Published;
+use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, WireEventId};
 
 /// The value of an entry, and when its item expires. The entry expires then too, so queries need not wait for the event.

@@ -21,7 +21,7 @@ use super::Tasks;
 use super::backlog::Backlog;
 use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
-use crate::feed::lane::{LaneId, LaneState};
+use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
 use crate::random::Random;
 use crate::time::Instant;

@@ -1,24 +1,14 @@
 //! Decides whether the set of a key needs an event, and makes the event.
 
+use quoit_protocol::Key;
 use quoit_protocol::feed::{EventKind, FeedEvent};
-use quoit_protocol::{Key, Sibling};
 use quoit_ring::tracking::TRACKED_VALUE_BYTES_MAX;
 use quoit_ring::{ConflictPolicy, Epoch, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::version::{SiblingSet, Version};
 
-use crate::messages::flags::{Published, ReplicaFlag};
+use crate::messages::flags::{KeyState, Published, ReplicaFlag};
 use crate::messages::tasks::{LaneEvent, WireDot, WireEventId};
-
-/// The result of a read of a key. A majority of the primaries holds the set.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct KeyState {
-    /// The set; its values are not needed.
-    pub(crate) set: SiblingSet,
-    /// The values that are live at the time `at`, as far as they fit into an answer.
-    pub(crate) siblings: Vec<Sibling>,
-    pub(crate) at: HybridTime,
-}
 
 /// What the replicas have said about their flags.
 pub(super) struct Flags {

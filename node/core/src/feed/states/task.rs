@@ -4,14 +4,15 @@ use quoit_protocol::{ClientResponse, Failure, FailureCode, Key};
 use quoit_ring::tracking::{Feed, Phase};
 use quoit_ring::{HybridTime, Level, NodeId, Table, TableId};
 
-use super::event::{Flags, KeyState};
+use super::event::Flags;
 use super::send;
-use crate::coordinator::expiry::corrected_time;
-use crate::coordinator::operation::{Job, Origin, Progress, not_done};
+use crate::messages::flags::KeyState;
 use crate::messages::flags::{AskFlag, FlagAction, FlagAnswer, Published};
+use crate::messages::operation::{Job, Origin, Progress, not_done};
 use crate::messages::tasks::{KeyTask, Offer, PeerTask, TaskDone};
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnRequest};
 
 /// How long a task waits for replicas whose answers only spare work or time, in milliseconds.

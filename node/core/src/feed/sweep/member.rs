@@ -6,7 +6,6 @@ use quoit_ring::tracking::SweepKind;
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, TableId};
 use quoit_storage::store::DueKeys;
 
-use super::listing::KeySearch;
 use super::send;
 use crate::cluster::Cluster;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
@@ -15,6 +14,7 @@ use crate::messages::sweeps::{KeyList, KeyRange, Obstacle, SweepAnswer, SweepQue
 use crate::repair::hints::Hints;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
+use crate::storage::listing::KeySearch;
 use crate::turn::Turn;
 
 /// How long a question may wait for the storage worker, in milliseconds.

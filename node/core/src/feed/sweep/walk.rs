@@ -24,7 +24,7 @@ use super::progress::Progress;
 use super::rounds::Rounds;
 use super::send;
 use super::waits::Wait;
-use crate::coordinator::operation::Job;
+use crate::messages::operation::Job;
 use crate::messages::sweeps::{KeyRange, Obstacle, SweepAnswer, SweepQuestion};
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone};
 use crate::shard::pacing::Pacing;

@@ -7,7 +7,7 @@ use quoit_protocol::feed::FeedEvent;
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::FeedId;
 
-use crate::feed::lane::{Batch, Cut, FIRST_NUMBER, LaneId, LaneState};
+use crate::messages::lane::{Batch, Cut, FIRST_NUMBER, LaneId, LaneState};
 use crate::time::Instant;
 
 /// Maximum size of all recent batches.

@@ -9,10 +9,10 @@ use quoit_ring::{Epoch, HybridTime, TableId};
 
 use super::memory::{RecentBatches, Tail};
 use crate::cluster::ClientRequestId;
-use crate::coordinator::expiry::corrected_time;
-use crate::feed::lane::{BATCH_EVENTS_MAX, Batch, FIRST_NUMBER, LaneId};
+use crate::messages::lane::{BATCH_EVENTS_MAX, Batch, FIRST_NUMBER, LaneId};
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry::corrected_time;
 
 /// How long the event at [`LanePosition::Oldest`] is still kept at least, in milliseconds. In a lane that is written all the
 /// time, the very oldest events would expire before the reader asks for its second page.

@@ -15,8 +15,8 @@ use quoit_ring::HybridTime;
 
 use super::QueryParts;
 use crate::admission;
-use crate::coordinator::operation::{Progress, not_done};
-use crate::index::messages::{RowRange, WireIndexRow};
+use crate::messages::operation::{Progress, not_done};
+use crate::messages::rows::{RowRange, WireIndexRow};
 use crate::replica::PAGE_BYTES_MAX;
 use crate::time::Instant;
 use crate::turn::Turn;

@@ -4,7 +4,6 @@
 use quoit_ring::{HybridTime, NodeId};
 
 use super::{Request, Settling};
-use crate::coordinator::expiry;
 use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::Refusal;
 use crate::repair::hints::Hints;
@@ -12,6 +11,7 @@ use crate::repair::messages::{AskPromise, Promised};
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::expiry;
 
 /// Pause before nodes that have not promised are asked again, in milliseconds.
 const ASK_AGAIN_MS: u64 = 5_000;

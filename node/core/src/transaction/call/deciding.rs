@@ -8,10 +8,10 @@ use quoit_protocol::transaction::TransactionVerdict;
 use quoit_protocol::{Failure, FailureCode, Got};
 
 use super::{Call, Phase, Surroundings, faulty_answer};
-use crate::coordinator::operation::{Progress, not_done};
+use crate::messages::decision::{Decision, key_of};
+use crate::messages::operation::{Progress, not_done};
 use crate::messages::tasks::{KeyTask, TaskDone};
 use crate::messages::transactions::{Finding, TransactionTask};
-use crate::transaction::decision::{Decision, key_of};
 use crate::transaction::ending::Endings;
 use crate::turn::own_requests::OwnAction;
 

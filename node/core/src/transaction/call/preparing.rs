@@ -6,7 +6,7 @@ use quoit_ring::{ClusterRecord, TableId};
 use quoit_storage::version::{Dot, Try};
 
 use super::{Call, Found, Phase, READS_MAX, Surroundings, faulty_answer};
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::messages::tasks::{KeyTask, TaskDone};
 use crate::messages::transactions::{Finding, PrepareKey, TransactionTask};
 use crate::transaction::ending::Endings;

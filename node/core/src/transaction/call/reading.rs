@@ -9,7 +9,7 @@ use quoit_protocol::Got;
 use quoit_protocol::transaction::{StepResult, TransactionVerdict};
 
 use super::{Call, Found, Phase, READS_MAX, Surroundings};
-use crate::coordinator::operation::Progress;
+use crate::messages::operation::Progress;
 use crate::turn::own_requests::OwnAction;
 
 /// Number of passes after which the call places intents instead.

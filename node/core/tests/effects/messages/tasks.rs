@@ -1,7 +1,7 @@
 //! The messages of publishers, and the values that they store. Stored values outlast upgrades, so their bytes must not change.
 
 use quoit_core::decoding::lanes;
-use quoit_core::feed::lane::{Batch, LaneState};
+use quoit_core::lane::{Batch, LaneState};
 use quoit_core::tasks::{KeyTask, LaneEvent, PutCondition, WireDot, WireEventId};
 use quoit_protocol::feed::{EventKind, FeedEvent};
 use quoit_ring::tracking::{FeedId, Lane};

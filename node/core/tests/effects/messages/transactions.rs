@@ -1,8 +1,8 @@
 //! The tasks of transactions, and the value of a decision. Stored values outlast upgrades, so their bytes must not change.
 
+use quoit_core::decision::Decision;
 use quoit_core::decoding::decisions;
 use quoit_core::tasks::{KeyTask, WireDot};
-use quoit_core::transaction::decision::Decision;
 use quoit_core::transactions::{Finding, PrepareKey, TransactionTask, WireTry};
 use quoit_protocol::transaction::{STEPS_MAX, StepResult, Work};
 

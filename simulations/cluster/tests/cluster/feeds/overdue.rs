@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_core::event::Event;
-use quoit_core::feed::lane::LaneId;
+use quoit_core::lane::LaneId;
 use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
 use quoit_core::{Effect, StorageRequest};

@@ -1,6 +1,6 @@
 //! The way of an event from its round to the stored batches.
 
-use quoit_core::feed::lane::LaneId;
+use quoit_core::lane::LaneId;
 use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{LaneEvent, Offer};
 use quoit_core::{Effect, Event};

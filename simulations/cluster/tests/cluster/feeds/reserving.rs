@@ -1,7 +1,7 @@
 //! The brief reservations by which trims need no promises.
 
 use quoit_core::Effect;
-use quoit_core::feed::lane::LaneId;
+use quoit_core::lane::LaneId;
 use quoit_core::peer::PeerMessage;
 use quoit_ring::NodeId;
 use quoit_ring::tracking::Lane;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quoit_core::decision::{Decision, committed_pair, key_of};
 use quoit_core::event::{Effect, Event, PartEvent, PartStep};
 use quoit_core::peer::PeerMessage;
-use quoit_core::transaction::decision::{Decision, committed_pair, key_of};
 use quoit_protocol::Key;
 use quoit_protocol::transaction::TransactionVerdict;
 use quoit_ring::{Epoch, NodeId, TableId};

@@ -1,9 +1,9 @@
 //! Tries that a test coordinates itself, task by task. So the test can stop a try at any step.
 
 use quoit_core::CoreConfig;
+use quoit_core::decision::{Decision, key_of};
 use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{KeyTask, PeerTask, TaskDone, WireDot};
-use quoit_core::transaction::decision::{Decision, key_of};
 use quoit_core::transactions::{Finding, PrepareKey, TransactionTask};
 use quoit_protocol::transaction::{Step, TransactionVerdict};
 use quoit_protocol::{Failure, Head, Key};

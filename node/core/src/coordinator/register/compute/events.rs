@@ -13,8 +13,8 @@ use quoit_storage::version::{
 
 use super::{Basis, Computed, Outcome, Verdict, has_expired};
 use crate::coordinator::register::Upkeep;
-use crate::feed::lane::LaneState;
-use crate::transaction::decision::Decision;
+use crate::messages::decision::Decision;
+use crate::messages::lane::LaneState;
 
 /// A write is refused while the outbox has this many events.
 const OUTBOX_EVENTS_MAX: usize = 256;

@@ -2,7 +2,7 @@ use quoit_storage::version::{DecisionKey, Try};
 
 use super::super::{PrepareTask, RegisterRequest};
 use super::*;
-use crate::coordinator::operation::Origin;
+use crate::messages::operation::Origin;
 use crate::time::Instant;
 
 const TOKEN: Token = Token(3);

@@ -14,15 +14,15 @@ use quoit_storage::store::{Change, Mutation};
 use quoit_storage::version::{Actor, Content, Dot, OutOfLineValue, SiblingSet, Version};
 
 use super::super::*;
-use crate::coordinator::expiry::ValueExpiry;
-use crate::coordinator::operation::{OperationId, Origin, Progress, Routing};
 use crate::event::{ConnectionId, Effect, StorageRequest, Tag};
+use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::{PeerMessage, Refusal, out_of_line_values, wire_values};
 use crate::replica::ReplicaAnswer;
 use crate::shard::register_keys::LentToRound;
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::bench::{self, Bench, OWN};
+use crate::turn::expiry::ValueExpiry;
 
 /// The replicas of the key beside [`OWN`].
 pub(super) const B: NodeId = NodeId(1);

@@ -10,8 +10,8 @@ use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
 
-use super::operation::not_done;
 use crate::cluster::Cluster;
+use crate::messages::operation::not_done;
 use crate::turn::Turn;
 
 /// Maximum time in milliseconds by which the expiry clock follows hybrid time ahead of the corrected clock.

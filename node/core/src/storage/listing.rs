@@ -21,10 +21,10 @@ const BYTES_MAX: usize = 1 << 20;
 /// A [`KeyRange`] that fits the replica's record, with what this record says about it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct KeySearch {
-    pub(super) range: KeyRange,
-    pub(super) table: Table,
-    pub(super) vnodes: VnodeCount,
-    pub(super) ring_key: RingKey,
+    pub(crate) range: KeyRange,
+    pub(crate) table: Table,
+    pub(crate) vnodes: VnodeCount,
+    pub(crate) ring_key: RingKey,
 }
 
 impl KeySearch {
