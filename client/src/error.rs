@@ -159,7 +159,8 @@ impl ReadError {
         }
     }
 
-    pub(crate) fn from_session(error: OperationError, table: &str) -> Self {
+    #[doc(hidden)]
+    pub fn from_session(error: OperationError, table: &str) -> Self {
         match error {
             OperationError::Overloaded { in_flight_max } => Self::Overloaded { in_flight_max },
             OperationError::TooLarge { what, bytes, bytes_max } => {
@@ -340,7 +341,8 @@ impl WriteError {
         }
     }
 
-    pub(crate) fn from_session(error: OperationError, table: &str) -> Self {
+    #[doc(hidden)]
+    pub fn from_session(error: OperationError, table: &str) -> Self {
         match error {
             OperationError::Overloaded { in_flight_max } => Self::Overloaded { in_flight_max },
             OperationError::TooLarge { what, bytes, bytes_max } => {
@@ -490,7 +492,8 @@ impl TableChangeError {
         matches!(self, Self::Unknown { .. } | Self::Closed)
     }
 
-    pub(crate) fn from_session(error: OperationError, table: &str) -> Self {
+    #[doc(hidden)]
+    pub fn from_session(error: OperationError, table: &str) -> Self {
         match error {
             OperationError::Unknown { trail, .. } => Self::Unknown { trail },
             OperationError::Refused { failure, trail } => match failure.code {

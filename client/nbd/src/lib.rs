@@ -23,3 +23,4 @@ mod transmission;
 
 pub use command::{VolumeArguments, failure, run};
 pub use names::{check_free, volumes_of};
+pub use transmission::errno_of;

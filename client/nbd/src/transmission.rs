@@ -203,11 +203,8 @@ impl Request {
 
     fn errno(&self, error: &Error) -> u32 {
         match error {
-            Error::ReadOnly => EPERM,
-            Error::Full => ENOSPC,
             Error::BeyondEnd if matches!(self.kind, CMD_WRITE | CMD_WRITE_ZEROES) => ENOSPC,
-            Error::BeyondEnd | Error::Invalid(_) => EINVAL,
-            _ => EIO,
+            error => errno_of(error),
         }
     }
 
@@ -227,5 +224,15 @@ impl Request {
         bytes.put_u32(fields.len() as u32 + data_bytes);
         bytes.extend(fields);
         bytes.into()
+    }
+}
+
+/// The number by which a client learns of a failure.
+pub fn errno_of(error: &Error) -> u32 {
+    match error {
+        Error::ReadOnly => EPERM,
+        Error::Full => ENOSPC,
+        Error::BeyondEnd | Error::Invalid(_) => EINVAL,
+        _ => EIO,
     }
 }

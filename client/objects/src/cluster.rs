@@ -43,3 +43,9 @@ pub struct Failed {
     /// The id of a change, if a repetition could find out its outcome.
     pub change: Option<ChangeId>,
 }
+
+impl From<OperationError> for Failed {
+    fn from(error: OperationError) -> Self {
+        Self { error, change: None }
+    }
+}

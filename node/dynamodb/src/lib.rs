@@ -52,3 +52,10 @@ mod tables;
 mod transactions;
 
 pub use endpoint::DynamoDb;
+
+/// The answer to a failure, for the test that compares all front ends.
+#[doc(hidden)]
+#[expect(private_bounds, reason = "the test needs only the name of the answer")]
+pub fn answer_to(error: impl Into<error::Error>) -> String {
+    format!("{:?}", error.into().kind)
+}

@@ -64,3 +64,10 @@ mod transactions;
 mod watch;
 
 pub use api::{Api, ApiSettings};
+
+/// The answer to a failure, for the test that compares all front ends.
+#[doc(hidden)]
+#[expect(private_bounds, reason = "the test needs only the name of the answer")]
+pub fn answer_to(error: impl Into<problem::Problem>) -> String {
+    format!("{:?}", error.into().kind)
+}

@@ -35,3 +35,10 @@ mod unsupported;
 mod xml;
 
 pub use endpoint::S3;
+
+/// The answer to a failure, for the test that compares all front ends.
+#[doc(hidden)]
+#[expect(private_bounds, reason = "the test needs only the name of the answer")]
+pub fn answer_to(error: impl Into<error::Error>) -> String {
+    format!("{:?}", error.into().code)
+}
