@@ -65,11 +65,7 @@ pub enum ConditionError {
 impl ConditionError {
     /// Whether the value may be written, now or later.
     pub fn is_unknown(&self) -> bool {
-        match self {
-            Self::Write(error) => error.is_unknown(),
-            Self::Unknown { .. } | Self::Contended(_) | Self::Unconfirmed(_) => true,
-            Self::NotPromised { .. } | Self::NotMet(_) | Self::Read(_) => false,
-        }
+        self.class().is_unknown
     }
 }
 

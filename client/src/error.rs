@@ -1,5 +1,6 @@
 //! Errors of the operations: one enum for each operation. Each variant says what the error means for the data.
 
+mod class;
 mod status;
 
 use quoit_protocol::FailureCode;

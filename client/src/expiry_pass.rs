@@ -20,7 +20,7 @@ use quoit_ring::{Level, TableId, TableSchema, VnodeIndex};
 use crate::rules::Followers;
 use crate::{
     Client, Edit, EditError, Key, Profile, ReadError, Table, TableChangeError, TableError,
-    Throttling, WriteError,
+    Throttling,
 };
 
 /// Maximum number of edits that a pass has in flight. It is small, so that the pass leaves room for other requests.
@@ -96,7 +96,10 @@ impl Client {
             match (pass.advance(&mut on_progress).await, pauses_ms.next()) {
                 // The nodes read the remaining replicas when they can.
                 (Err(_), _) if !pass.schema.is_expiry_pending => return Ok(pass.corrected),
-                (Err(error), Some(pause_ms)) if error.may_pass() => {
+                (
+                    Err(error @ (SettleExpiryError::Read(_) | SettleExpiryError::Edit(_))),
+                    Some(pause_ms),
+                ) if error.class().is_transient() => {
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await
                 }
                 (outcome, _) => return outcome.map(|()| pass.corrected),
@@ -135,24 +138,6 @@ impl Client {
             };
         }
         Err(TableChangeError::SchemaChanged.into())
-    }
-}
-
-impl SettleExpiryError {
-    /// Whether the error may concern only some keys, or only this moment.
-    fn may_pass(&self) -> bool {
-        match self {
-            Self::Read(error) => !matches!(
-                error,
-                ReadError::UnknownTable { .. } | ReadError::Forbidden { .. } | ReadError::Closed
-            ),
-            Self::Edit(EditError::Write(error)) => !matches!(
-                error,
-                WriteError::UnknownTable { .. } | WriteError::Forbidden { .. } | WriteError::Closed
-            ),
-            Self::Edit(_) => true,
-            Self::Table(_) | Self::Schema(_) | Self::MembersBehind => false,
-        }
     }
 }
 
@@ -218,7 +203,7 @@ impl ExpiryPass {
             while let Some(page) = pages.next().await.transpose() {
                 let items = match page.map_err(SettleExpiryError::from) {
                     Ok(items) => items,
-                    Err(error) if !error.may_pass() => return Err(error),
+                    Err(error) if !error.class().is_transient() => return Err(error),
                     Err(error) => {
                         let vnode = pages.finished_vnodes().map_or(run.start, |last| last.0 + 1);
                         failed.insert(vnode);

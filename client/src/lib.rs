@@ -144,6 +144,7 @@ pub use partition::DeletePartitionError;
 pub use profile::{Profile, RetryPolicy};
 #[doc(inline)]
 pub use quoit_items as items;
+pub use quoit_protocol::{Cause, Class};
 #[doc(hidden)]
 pub use quoit_quic::{NameResolver, ResolveError};
 pub use quoit_ring::{Address, ParseAddressError};

@@ -6,7 +6,7 @@ mod url;
 use clap::{Args, Subcommand};
 use quoit_admin::{ClusterView, bytes_text, count_text, quota_json};
 use quoit_client::objects::{BucketError, BucketOptions, Code, ObjectError};
-use quoit_client::{Client, FailureCode, TableError, TableSizes};
+use quoit_client::{Client, TableError, TableSizes};
 use quoit_ring::Table;
 use serde_json::{Value, json};
 
@@ -195,11 +195,8 @@ impl From<BucketError> for CommandError {
                 "the cluster has no bucket {name:?}: make one with `{} buckets create NAME`",
                 command::client()
             )),
-            BucketError::Table(error) => error.into(),
-            BucketError::Read(error) => error.into(),
-            BucketError::Change(error) => error.into(),
             BucketError::Objects(error) => error.into(),
-            error => Self::BadInput(one_line(&error)),
+            error => Self::of(error.class(), one_line(&error)),
         }
     }
 }
@@ -210,13 +207,9 @@ impl From<ObjectError> for CommandError {
         match error {
             ObjectError::NoObject => Self::NotFound(text),
             ObjectError::ConditionFalse | ObjectError::NotEmpty => Self::ConditionFalse(text),
-            ObjectError::NoUpload | ObjectError::Missing(_) => Self::NotDone(text),
-            error if error.is_unknown() => Self::Unknown(text),
-            error if error.is_transient() => Self::NotDone(text),
-            error if error.refusal().is_some_and(|it| it.code == FailureCode::Forbidden) => {
-                Self::Forbidden(text)
-            }
-            _ => Self::BadInput(text),
+            // The command can begin another upload.
+            ObjectError::NoUpload => Self::NotDone(text),
+            error => Self::of(error.class(), text),
         }
     }
 }

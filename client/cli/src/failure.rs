@@ -6,10 +6,12 @@ use std::io;
 use std::process::ExitCode;
 
 use quoit_admin::{Unfit, certificate_advice, safe_text};
+use quoit_client::feed::WatchError;
 use quoit_client::{
-    CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, DatacenterError, EditError,
-    FailureCode, ReadError, TableChangeError, TableError, Trail, WriteError, with_sources,
+    CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, EditError, ReadError,
+    TableChangeError, TableError, Trail, WriteError, with_sources,
 };
+use quoit_client::{Cause, Class};
 
 use crate::command;
 
@@ -41,6 +43,24 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// Returns the error for a failure of the library. Absent keys and false conditions are for the caller to name.
+    pub fn of(class: Class, text: String) -> Self {
+        match class.cause {
+            _ if class.is_unknown => Self::Unknown(text),
+            Cause::Forbidden => Self::Forbidden(text),
+            Cause::Invalid | Cause::Missing | Cause::Conflict | Cause::Unsupported => {
+                Self::BadInput(text)
+            }
+            Cause::Closed
+            | Cause::Contended
+            | Cause::Overloaded
+            | Cause::Throttled
+            | Cause::Full
+            | Cause::Unavailable
+            | Cause::Damaged => Self::NotDone(text),
+        }
+    }
+
     /// Returns the program's exit code.
     pub fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
@@ -111,9 +131,7 @@ impl From<ConnectError> for CommandError {
                  the contact_points in client.toml are present members",
                 quoit = command::program()
             )),
-            ConnectError::Forbidden { .. } => Self::Forbidden(text),
-            ConnectError::Socket(_) | ConnectError::Randomness(_) => Self::NotDone(text),
-            _ => Self::BadInput(text),
+            error => Self::of(error.class(), text),
         }
     }
 }
@@ -123,64 +141,28 @@ fn refuses_certificate(trail: &Trail) -> bool {
     trail.entries.iter().any(|entry| entry.what.contains(CERTIFICATE_REFUSED))
 }
 
-impl From<ReadError> for CommandError {
-    fn from(error: ReadError) -> Self {
-        let text = one_line(&error);
-        match error {
-            ReadError::Forbidden { .. } => Self::Forbidden(text),
-            ReadError::TooLarge { .. } | ReadError::Level(_) | ReadError::UnknownTable { .. } => {
-                Self::BadInput(text)
+/// These errors need no further advice.
+macro_rules! by_class {
+    ($($error:ty),*) => {$(
+        impl From<$error> for CommandError {
+            fn from(error: $error) -> Self {
+                Self::of(error.class(), one_line(&error))
             }
-            ReadError::Datacenter(error) => of_datacenter(&error, text),
-            ReadError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
-            _ => Self::NotDone(text),
         }
-    }
+    )*};
 }
-
-impl From<WriteError> for CommandError {
-    fn from(error: WriteError) -> Self {
-        let text = one_line(&error);
-        match error {
-            WriteError::Forbidden { .. } => Self::Forbidden(text),
-            // Nothing was written, so the reason why the read failed decides whether trying again helps.
-            WriteError::Read(error) => Self::from(error).map(|_| text),
-            WriteError::TooLarge { .. }
-            | WriteError::Level(_)
-            | WriteError::UnknownTable { .. }
-            | WriteError::TooManySiblings { .. } => Self::BadInput(text),
-            WriteError::Datacenter(error) => of_datacenter(&error, text),
-            WriteError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
-            WriteError::Unknown { .. } | WriteError::Closed => Self::Unknown(text),
-            _ => Self::NotDone(text),
-        }
-    }
-}
-
-/// Returns the error of a request at a local level, which was not sent.
-fn of_datacenter(error: &DatacenterError, text: String) -> CommandError {
-    match error {
-        DatacenterError::NotSet { .. } | DatacenterError::Unknown { .. } => {
-            CommandError::BadInput(text)
-        }
-        DatacenterError::Unreachable { .. } => CommandError::NotDone(text),
-    }
-}
+by_class!(ReadError, WriteError, TableChangeError, WatchError);
 
 impl From<ConditionError> for CommandError {
     fn from(error: ConditionError) -> Self {
         let text = one_line(&error);
         match error {
-            ConditionError::NotPromised { .. } => Self::BadInput(text),
             ConditionError::NotMet(_) => Self::ConditionFalse(text),
-            // Nothing was written, so the reason why the read failed decides whether trying again helps.
-            ConditionError::Read(error) => Self::from(error).map(|_| text),
-            ConditionError::Write(error) => error.into(),
             ConditionError::Unknown { id, error } => Self::Unknown(unknown_change(id, &error)),
             ConditionError::Contended(_) | ConditionError::Unconfirmed(_) => Self::Unknown(
                 format!("{text}; read the key, and replace its values by the one that is to stay"),
             ),
-            _ => Self::Unknown(text),
+            error => Self::of(error.class(), text),
         }
     }
 }
@@ -199,10 +181,8 @@ impl From<EditError> for CommandError {
             EditError::ConditionFalse { .. } | EditError::ItemsLost { is_done: false } => {
                 Self::ConditionFalse(text)
             }
-            EditError::Invalid { .. } => Self::BadInput(text),
-            EditError::Write(error) => error.into(),
             EditError::Unknown { id, error } => Self::Unknown(unknown_change(id, &error)),
-            _ => Self::Unknown(text),
+            error => Self::of(error.class(), text),
         }
     }
 }
@@ -220,9 +200,8 @@ impl From<TableError> for CommandError {
     fn from(error: TableError) -> Self {
         let text = one_line(&error);
         match error {
-            TableError::Record(ReadError::Forbidden { .. }) => Self::Forbidden(text),
             TableError::Unknown { ref name, .. } => missing_table(&error, name, ""),
-            _ => Self::NotDone(text),
+            error => Self::of(error.class(), text),
         }
     }
 }
@@ -233,41 +212,6 @@ pub(crate) fn missing_table(error: &TableError, name: &str, options: &str) -> Co
     CommandError::BadInput(format!(
         "{text}; make it with `{program} tables create {name}{options}`"
     ))
-}
-
-impl From<TableChangeError> for CommandError {
-    fn from(error: TableChangeError) -> Self {
-        let text = one_line(&error);
-        match error {
-            TableChangeError::Forbidden { .. } => Self::Forbidden(text),
-            TableChangeError::Options(_)
-            | TableChangeError::Datacenters(_)
-            | TableChangeError::Schema(_)
-            | TableChangeError::Exists
-            | TableChangeError::Full
-            | TableChangeError::UnknownTable { .. } => Self::BadInput(text),
-            TableChangeError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
-            TableChangeError::Unknown { .. } | TableChangeError::Closed => Self::Unknown(text),
-            _ => Self::NotDone(text),
-        }
-    }
-}
-
-/// Whether every node will always refuse this request, so that sending it again is useless.
-pub(crate) fn is_permanent(code: FailureCode) -> bool {
-    match code {
-        FailureCode::UnknownTable
-        | FailureCode::Invalid
-        | FailureCode::TooManySiblings
-        | FailureCode::Protocol
-        | FailureCode::Forbidden => true,
-        FailureCode::WrongConfiguration
-        | FailureCode::Overloaded
-        | FailureCode::NotServing
-        | FailureCode::Unavailable
-        | FailureCode::TimeAhead
-        | FailureCode::Conflict => false,
-    }
 }
 
 #[cfg(test)]

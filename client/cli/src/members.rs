@@ -45,20 +45,14 @@ pub(crate) use self::shards::run as shards;
 pub(crate) use self::stage::{alter, cancel, join, leave, remove, replace};
 
 use crate::command;
-use crate::failure::{CommandError, is_permanent, one_line};
+use crate::failure::{CommandError, one_line};
 
 impl From<MembersError> for CommandError {
     fn from(error: MembersError) -> Self {
-        let text = one_line(&error);
-        match error {
-            MembersError::UnknownNode(_) => Self::BadInput(text),
-            MembersError::Forbidden { .. } => Self::Forbidden(text),
-            MembersError::Refused { code, .. } if is_permanent(code) => Self::BadInput(text),
-            MembersError::Unknown { .. } | MembersError::Closed => {
-                let quoit = command::client();
-                Self::Unknown(format!("{text}; look at `{quoit} plan` before you try again"))
-            }
-            _ => Self::NotDone(text),
+        let failure = Self::of(error.class(), one_line(&error));
+        if !error.class().is_unknown {
+            return failure;
         }
+        failure.advised(&format!("look at `{} plan` before you try again", command::client()))
     }
 }

@@ -204,12 +204,7 @@ impl TransactArguments {
                 }
                 error.into()
             }
-            TransactionError::Read(error) => error.into(),
-            TransactionError::Unfit(_)
-            | TransactionError::NotRegister { .. }
-            | TransactionError::Invalid { .. }
-            | TransactionError::Mismatch => CommandError::BadInput(text),
-            _ => CommandError::Unknown(text),
+            error => CommandError::of(error.class(), text),
         }
     }
 

@@ -146,13 +146,3 @@ async fn output_closed() {
     }
     std::future::pending().await
 }
-
-impl From<WatchError> for CommandError {
-    fn from(error: WatchError) -> Self {
-        match error {
-            WatchError::Read(error) => error.into(),
-            WatchError::NotActive { .. } => Self::NotDone(error.to_string()),
-            _ => Self::BadInput(error.to_string()),
-        }
-    }
-}

@@ -244,12 +244,10 @@ async fn delete(
 pub fn failure(error: Error) -> CommandError {
     let text = error.to_string();
     match error {
-        Error::Request(error) => error.into(),
-        Error::Invalid(_) | Error::NotFound(_) | Error::Exists(_) | Error::ReadOnly => {
-            CommandError::BadInput(text)
-        }
         Error::InUse(_) => CommandError::NotDone(text + ": stop its server first"),
-        _ => CommandError::NotDone(text),
+        // `quoit volume` has checked its arguments, so the volume has changed meanwhile.
+        Error::BeyondEnd => CommandError::NotDone(text),
+        error => CommandError::of(error.class(), text),
     }
 }
 

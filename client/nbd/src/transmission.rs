@@ -1,6 +1,7 @@
 //! NBD's second phase: requests and their replies. Names of constants are those of NBD's `proto.md`.
 
 use bytes::{Buf, BufMut, Bytes};
+use quoit_client::Cause;
 use quoit_volumes::{Error, Stretch};
 
 use crate::negotiation::Terms;
@@ -229,10 +230,11 @@ impl Request {
 
 /// The number by which a client learns of a failure.
 pub fn errno_of(error: &Error) -> u32 {
-    match error {
-        Error::ReadOnly => EPERM,
-        Error::Full => ENOSPC,
-        Error::BeyondEnd | Error::Invalid(_) => EINVAL,
+    match (error, error.class().cause) {
+        (Error::ReadOnly, _) | (_, Cause::Forbidden) => EPERM,
+        (_, Cause::Full) => ENOSPC,
+        // An invalid request to the cluster is not the fault of the device's user.
+        (Error::BeyondEnd | Error::Invalid(_), _) => EINVAL,
         _ => EIO,
     }
 }

@@ -2,6 +2,7 @@
 
 use quoit_protocol::change::ChangeId;
 use quoit_protocol::quota::Exceeded;
+use quoit_protocol::{Cause, Class};
 use quoit_protocol::{Failure, FailureCode};
 use quoit_session::OperationError;
 
@@ -65,6 +66,21 @@ pub enum Error {
 quoit_ring::debug_as_sentence!(Error);
 
 impl Error {
+    /// The cause, and whether the outcome is unknown.
+    pub fn class(&self) -> Class {
+        match self {
+            Self::Invalid(_) | Self::NoPart(_) | Self::PartOrder | Self::PartTooSmall(_) => {
+                Cause::Invalid.not_done()
+            }
+            Self::Dropped | Self::NoObject | Self::NoUpload => Cause::Missing.not_done(),
+            Self::ConditionFalse | Self::NotEmpty => Cause::Conflict.not_done(),
+            Self::Contended => Cause::Contended.not_done(),
+            Self::Missing(_) | Self::Unreadable(_) => Cause::Damaged.not_done(),
+            Self::NotDone(error) => error.class(),
+            Self::Unknown { .. } => Class::UNKNOWN,
+        }
+    }
+
     /// Whether the operation may have taken effect despite this error, or may still do so.
     pub fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown { .. })
@@ -91,15 +107,8 @@ impl Error {
 
     /// Whether the same request may succeed soon.
     pub fn is_transient(&self) -> bool {
-        match self {
-            Self::NotDone(OperationError::Refused { failure, .. }) => !matches!(
-                failure.code,
-                FailureCode::Invalid | FailureCode::Forbidden | FailureCode::Protocol
-            ),
-            Self::NotDone(OperationError::TooLarge { .. } | OperationError::Level(_)) => false,
-            Self::NotDone(_) | Self::Contended | Self::Unknown { .. } => true,
-            _ => false,
-        }
+        // No repair brings back what a majority agrees on.
+        self.class().is_transient() && !matches!(self, Self::Missing(_) | Self::Unreadable(_))
     }
 
     /// The error of an operation that may be done, although this error has ended it.

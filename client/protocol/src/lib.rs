@@ -4,6 +4,7 @@ pub mod access;
 pub mod activity;
 pub mod backup;
 pub mod change;
+mod class;
 mod client_message;
 pub mod condition;
 pub mod decoding;
@@ -35,6 +36,7 @@ pub mod transaction;
 mod version;
 mod write;
 
+pub use class::{Cause, Class};
 pub use client_message::{ClientRequest, ClientResponse};
 pub use expiry::Expiry;
 pub use frame::{Frame, FrameError};

@@ -7,6 +7,7 @@
 //! If the cluster has only one datacenter, that is the local one, and the client need not name it. A client that names a
 //! datacenter without members is refused only if datacenters count separately. Other clusters serve it, as programs expect.
 
+use quoit_protocol::{Cause, Class};
 use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, Table};
 
 use crate::pending::Pending;
@@ -40,6 +41,16 @@ pub enum DatacenterError {
         /// The datacenter of the client.
         name: String,
     },
+}
+
+impl DatacenterError {
+    /// The cause, and whether the outcome is unknown.
+    pub fn class(&self) -> Class {
+        match self {
+            Self::NotSet { .. } | Self::Unknown { .. } => Cause::Invalid.not_done(),
+            Self::Unreachable { .. } => Cause::Unavailable.not_done(),
+        }
+    }
 }
 
 quoit_ring::debug_as_sentence!(DatacenterError);

@@ -6,6 +6,7 @@ use quoit_protocol::change::{ChangeId, Changed};
 use quoit_protocol::edit::Edited;
 use quoit_protocol::facts::Repeat;
 use quoit_protocol::transaction::{Transacted, TransactionId};
+use quoit_protocol::{Cause, Class};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Got, Page, Stage, TraceId, Written};
 use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, TableId};
 
@@ -245,6 +246,20 @@ pub enum OperationError {
 }
 
 impl OperationError {
+    /// The cause, and whether the outcome is unknown.
+    pub fn class(&self) -> Class {
+        match self {
+            Self::Overloaded { .. } => Cause::Overloaded.not_done(),
+            Self::TooLarge { .. } | Self::Level(_) => Cause::Invalid.not_done(),
+            Self::Datacenter(error) => error.class(),
+            Self::UnknownTable(_) | Self::UnknownNode(_) => Cause::Missing.not_done(),
+            Self::Timeout { .. } | Self::Unreachable { .. } => Cause::Unavailable.not_done(),
+            Self::Refused { failure, .. } => failure.cause().not_done(),
+            Self::Unknown { .. } => Class::UNKNOWN,
+            Self::Damaged { .. } => Cause::Damaged.not_done(),
+        }
+    }
+
     /// The error of a write that may have been done, although this error has ended its operation. The trail names this
     /// error if nothing was sent: then only an earlier operation may have done the write.
     pub(crate) fn into_unknown(self, acknowledged: u8, required: u8, mut trail: Trail) -> Self {

@@ -1,6 +1,5 @@
 //! Errors of the reads of a feed.
 
-use quoit_protocol::FailureCode;
 use quoit_ring::tracking::Phase;
 use quoit_session::feed::LaneRefusal;
 
@@ -55,20 +54,7 @@ quoit_ring::debug_as_sentence!(WatchError);
 impl WatchError {
     /// Whether the same call may succeed later, because nodes were unreachable or overloaded.
     pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Read(ReadError::Refused { code, .. }) => {
-                !matches!(code, FailureCode::Invalid | FailureCode::Protocol)
-            }
-            Self::Read(error) => matches!(
-                error,
-                ReadError::Overloaded { .. }
-                    | ReadError::Timeout { .. }
-                    | ReadError::Unreachable { .. }
-                    | ReadError::Unavailable { .. }
-                    | ReadError::Damaged { .. }
-            ),
-            _ => false,
-        }
+        matches!(self, Self::Read(error) if error.class().is_transient())
     }
 }
 

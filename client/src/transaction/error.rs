@@ -103,17 +103,7 @@ pub enum Obstacle {
 impl TransactionError {
     /// Whether the outcome is unknown: the transaction may have taken effect, or may still do so.
     pub fn is_unknown(&self) -> bool {
-        match self {
-            Self::Unknown { .. } => true,
-            Self::Write(error) => error.is_unknown(),
-            Self::Refused(_)
-            | Self::Unfit(_)
-            | Self::NotRegister { .. }
-            | Self::Invalid { .. }
-            | Self::Mismatch
-            | Self::Overtaken { .. }
-            | Self::Read(_) => false,
-        }
+        self.class().is_unknown
     }
 
     /// Whether only other transactions have stood against this one, so that it may succeed if it is run again as it is.

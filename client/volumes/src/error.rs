@@ -1,5 +1,7 @@
 //! Why an operation on a volume has failed.
 
+use quoit_protocol::{Cause, Class};
+
 /// Why an operation has failed. Unless a variant says otherwise, nothing has changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -43,6 +45,21 @@ pub enum Error {
 }
 
 impl Error {
+    /// The cause, and whether the outcome is unknown.
+    pub fn class(&self) -> Class {
+        match self {
+            Self::Invalid(_) | Self::ReadOnly | Self::BeyondEnd => Cause::Invalid.not_done(),
+            Self::NotFound(_) => Cause::Missing.not_done(),
+            Self::Exists(_) => Cause::Conflict.not_done(),
+            Self::InUse(_) => Cause::Contended.not_done(),
+            Self::Closed | Self::Fenced => Cause::Closed.not_done(),
+            Self::Full => Cause::Full.not_done(),
+            Self::Stalled => Cause::Unavailable.not_done(),
+            Self::Missing => Cause::Damaged.not_done(),
+            Self::Request(error) => error.class(),
+        }
+    }
+
     /// Whether the same operation may succeed soon.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Request(error) if error.is_transient())

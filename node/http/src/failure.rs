@@ -5,41 +5,30 @@
 
 use quoit_admin::Unfit;
 use quoit_admin::fields::Unreadable;
+use quoit_client::{Cause, Class};
 use quoit_client::{
-    ConditionError, DatacenterError, Exceeded, FailureCode, ReadError, SchemaError,
-    TableChangeError, TableError, TableOptionsError, WriteError, with_sources,
+    ConditionError, FailureCode, ReadError, SchemaError, TableChangeError, TableError,
+    TableOptionsError, WriteError, with_sources,
 };
 use quoit_gateway::Refusal;
 
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::tag;
 
-/// The kind of problem for a refusal by a node.
-pub(crate) fn kind_of(code: FailureCode, message: &str) -> Kind {
-    match code {
-        FailureCode::Invalid => Kind::Invalid,
-        FailureCode::UnknownTable => Kind::UnknownTable,
-        FailureCode::TooManySiblings => Kind::TooManySiblings,
-        FailureCode::Overloaded => match Exceeded::of(code, message) {
-            Some(Exceeded::Bytes) => Kind::TableFull,
-            Some(_) => Kind::Throttled,
-            None => Kind::Overloaded,
-        },
-        FailureCode::WrongConfiguration
-        | FailureCode::NotServing
-        | FailureCode::Unavailable
-        | FailureCode::TimeAhead
-        | FailureCode::Conflict => Kind::Unavailable,
-        FailureCode::Forbidden => Kind::Forbidden,
-        FailureCode::Protocol => Kind::Internal,
-    }
-}
-
-/// The kind of problem for a request at a local level that was not sent.
-fn kind_of_datacenter(error: &DatacenterError) -> Kind {
-    match error {
-        DatacenterError::NotSet { .. } | DatacenterError::Unknown { .. } => Kind::CannotBeHad,
-        DatacenterError::Unreachable { .. } => Kind::Unavailable,
+/// The kind of problem for a failure that has no special one.
+pub(crate) fn kind_of(class: Class) -> Kind {
+    match class.cause {
+        _ if class.is_unknown => Kind::UnknownOutcome,
+        Cause::Invalid => Kind::CannotBeHad,
+        Cause::Forbidden => Kind::Forbidden,
+        Cause::Missing => Kind::UnknownTable,
+        Cause::Conflict => Kind::PreconditionFailed,
+        Cause::Unsupported => Kind::Internal,
+        Cause::Overloaded => Kind::Overloaded,
+        Cause::Throttled => Kind::Throttled,
+        Cause::Full => Kind::TableFull,
+        Cause::Closed | Cause::Contended | Cause::Unavailable => Kind::Unavailable,
+        Cause::Damaged => Kind::Damaged,
     }
 }
 
@@ -90,20 +79,11 @@ impl From<Unreadable> for Problem {
 impl From<ReadError> for Problem {
     fn from(error: ReadError) -> Self {
         let kind = match &error {
-            ReadError::Overloaded { .. } => Kind::Overloaded,
             ReadError::TooLarge { .. } => Kind::TooLarge,
-            ReadError::Level(_) => Kind::CannotBeHad,
-            ReadError::Datacenter(error) => kind_of_datacenter(error),
-            ReadError::UnknownTable { .. } => Kind::UnknownTable,
             ReadError::Timeout { .. } => Kind::TimedOut,
-            ReadError::Unreachable { .. } | ReadError::Unavailable { .. } | ReadError::Closed => {
-                Kind::Unavailable
-            }
-            ReadError::Forbidden { .. } => Kind::Forbidden,
-            ReadError::Refused { code, message, .. } => kind_of(*code, message),
-            ReadError::Damaged { .. } => Kind::Damaged,
-            // Errors that a later version of the library adds. Their text explains them.
-            _ => Kind::Internal,
+            ReadError::Refused { code: FailureCode::Invalid, .. } => Kind::Invalid,
+            ReadError::Refused { code: FailureCode::TooManySiblings, .. } => Kind::TooManySiblings,
+            error => kind_of(error.class()),
         };
         Self::new(kind, with_sources(&error)).with_replicas(error.answered(), error.required())
     }
@@ -112,23 +92,13 @@ impl From<ReadError> for Problem {
 impl From<WriteError> for Problem {
     fn from(error: WriteError) -> Self {
         let kind = match &error {
-            WriteError::Overloaded { .. } => Kind::Overloaded,
             WriteError::TooLarge { .. } => Kind::TooLarge,
-            WriteError::Level(_) => Kind::CannotBeHad,
-            WriteError::Datacenter(error) => kind_of_datacenter(error),
-            WriteError::UnknownTable { .. } => Kind::UnknownTable,
             // The time was over before the first attempt, so no node can be blamed: 504, and certainly not done.
             WriteError::Timeout { trail } if trail.attempts == 0 => Kind::TimedOut,
-            // No node accepted the write, so it is certainly not done: 503, not 504.
-            WriteError::Timeout { .. }
-            | WriteError::Unreachable { .. }
-            | WriteError::Unavailable { .. } => Kind::Unavailable,
             WriteError::TooManySiblings { .. } => Kind::TooManySiblings,
-            WriteError::Forbidden { .. } => Kind::Forbidden,
-            WriteError::Refused { code, message, .. } => kind_of(*code, message),
-            WriteError::Unknown { .. } | WriteError::Closed => Kind::UnknownOutcome,
+            WriteError::Refused { code: FailureCode::Invalid, .. } => Kind::Invalid,
             WriteError::Read(error) => Self::from(error.clone()).kind,
-            _ => Kind::Internal,
+            error => kind_of(error.class()),
         };
         let outcome =
             if error.is_unknown() { WriteOutcome::Unknown } else { WriteOutcome::NotDone };
@@ -171,9 +141,8 @@ impl From<ConditionError> for Problem {
 impl From<TableError> for Problem {
     fn from(error: TableError) -> Self {
         let kind = match &error {
-            TableError::Unknown { .. } => Kind::UnknownTable,
             TableError::Record(error) => Self::from(error.clone()).kind,
-            _ => Kind::Internal,
+            error => kind_of(error.class()),
         };
         Self::new(kind, with_sources(&error))
     }
@@ -184,23 +153,10 @@ impl From<TableChangeError> for Problem {
         let kind = match &error {
             TableChangeError::Options(TableOptionsError::Name(_) | TableOptionsError::ZeroTtl)
             | TableChangeError::Schema(SchemaError::Name) => Kind::Invalid,
-            TableChangeError::Options(
-                TableOptionsError::Replication { .. }
-                | TableOptionsError::Read(_)
-                | TableOptionsError::Write(_),
-            )
-            | TableChangeError::Datacenters(_)
-            | TableChangeError::Schema(_)
-            | TableChangeError::Full => Kind::CannotBeHad,
             TableChangeError::Exists => Kind::TableDiffers,
             // The options were valid when they were sent, so the cause is a table of that name with other options.
             TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::TableDiffers,
-            TableChangeError::Refused { code, message, .. } => kind_of(*code, message),
-            TableChangeError::Forbidden { .. } => Kind::Forbidden,
-            TableChangeError::UnknownTable { .. } => Kind::UnknownTable,
-            TableChangeError::NotSent(_) | TableChangeError::SchemaChanged => Kind::Unavailable,
-            TableChangeError::Unknown { .. } | TableChangeError::Closed => Kind::UnknownOutcome,
-            _ => Kind::Internal,
+            error => kind_of(error.class()),
         };
         let outcome =
             if error.is_unknown() { WriteOutcome::Unknown } else { WriteOutcome::NotDone };

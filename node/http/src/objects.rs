@@ -132,21 +132,12 @@ async fn get(
 impl From<ObjectError> for Problem {
     fn from(error: ObjectError) -> Self {
         let kind = match &error {
-            ObjectError::Invalid(_) => Kind::CannotBeHad,
-            ObjectError::Dropped => Kind::UnknownTable,
-            ObjectError::NoObject | ObjectError::ConditionFalse => Kind::PreconditionFailed,
+            ObjectError::NoObject => Kind::PreconditionFailed,
             ObjectError::NoUpload => Kind::TooSlow,
-            ObjectError::Missing(_) | ObjectError::Unreadable(_) => Kind::Damaged,
-            error if error.is_unknown() => {
-                return Self::new(Kind::UnknownOutcome, error.to_string())
-                    .with_outcome(WriteOutcome::Unknown);
-            }
-            error if error.is_overload() => error
-                .refusal()
-                .map_or(Kind::Overloaded, |it| crate::failure::kind_of(it.code, &it.message)),
-            error if error.is_transient() => Kind::Unavailable,
-            _ => Kind::Internal,
+            ObjectError::Contended => Kind::Overloaded,
+            error => crate::failure::kind_of(error.class()),
         };
-        Self::new(kind, error.to_string())
+        let problem = Self::new(kind, error.to_string());
+        if error.is_unknown() { problem.with_outcome(WriteOutcome::Unknown) } else { problem }
     }
 }

@@ -234,8 +234,7 @@ impl From<WatchError> for Problem {
             WatchError::CursorExpired => Kind::CursorExpired,
             WatchError::FeedEnded => Kind::FeedEnded,
             WatchError::NoFeed { .. } => Kind::NoFeed,
-            WatchError::NotActive { .. } => Kind::Unavailable,
-            _ => Kind::CannotBeHad,
+            _ => crate::failure::kind_of(error.class()),
         };
         Self::new(kind, error.to_string())
     }

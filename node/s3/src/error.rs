@@ -3,7 +3,8 @@
 use hyper::StatusCode;
 use hyper::header::HeaderName;
 use quoit_client::objects::{BucketError, ObjectError};
-use quoit_client::{Exceeded, FailureCode, ReadError, TableChangeError, TableError, with_sources};
+use quoit_client::{Cause, Class};
+use quoit_client::{ReadError, TableChangeError, TableError, with_sources};
 use quoit_gateway::{HeadRefusal, Refusal, SignatureRefusal};
 use quoit_signature::s3::Mistake;
 
@@ -75,6 +76,23 @@ pub(crate) struct Error {
 }
 
 impl Code {
+    /// The code for a failure that has no special one.
+    fn of(class: Class) -> Self {
+        match class.cause {
+            _ if class.is_unknown => Self::InternalError,
+            Cause::Invalid | Cause::Conflict => Self::InvalidRequest,
+            Cause::Forbidden => Self::AccessDenied,
+            Cause::Missing => Self::NoSuchBucket,
+            Cause::Overloaded | Cause::Throttled => Self::SlowDown,
+            // AWS has no limit of size. This is the answer of Ceph's gateway.
+            Cause::Full => Self::QuotaExceeded,
+            Cause::Unsupported | Cause::Closed | Cause::Contended | Cause::Unavailable => {
+                Self::ServiceUnavailable
+            }
+            Cause::Damaged => Self::InternalError,
+        }
+    }
+
     pub(crate) fn with(self, message: impl Into<String>) -> Error {
         Error { code: self, message: message.into(), header: None }
     }
@@ -161,13 +179,8 @@ impl From<ObjectError> for Error {
             ObjectError::PartOrder => Code::InvalidPartOrder,
             ObjectError::PartTooSmall(_) => Code::EntityTooSmall,
             ObjectError::NotEmpty => Code::BucketNotEmpty,
-            error if error.is_unknown() => Code::InternalError,
-            // AWS has no limit of size. This is the answer of Ceph's gateway.
-            error if error.exceeded() == Some(Exceeded::Bytes) => Code::QuotaExceeded,
-            error if error.is_overload() => Code::SlowDown,
-            error if error.is_transient() => Code::ServiceUnavailable,
-            ObjectError::NotDone(_) => Code::InvalidRequest,
-            _ => Code::InternalError,
+            ObjectError::Contended => Code::SlowDown,
+            error => Code::of(error.class()),
         };
         code.with(error.to_string())
     }
@@ -179,13 +192,7 @@ impl From<TableChangeError> for Error {
             TableChangeError::UnknownTable { .. } => return Self::no_bucket(),
             TableChangeError::Exists => Code::BucketAlreadyExists,
             TableChangeError::Full => Code::TooManyBuckets,
-            TableChangeError::Forbidden { .. } => Code::AccessDenied,
-            TableChangeError::Refused { code: FailureCode::Invalid, .. } => Code::InvalidRequest,
-            TableChangeError::Refused { .. } | TableChangeError::NotSent(_) => {
-                Code::ServiceUnavailable
-            }
-            error if error.is_unknown() => Code::InternalError,
-            _ => Code::InvalidRequest,
+            error => Code::of(error.class()),
         };
         code.with(error.to_string())
     }
@@ -196,10 +203,9 @@ impl From<BucketError> for Error {
         match error {
             BucketError::Table(error) => Refusal::Table(error).into(),
             BucketError::Read(ReadError::UnknownTable { .. }) => Self::no_bucket(),
-            BucketError::Read(error) => Code::ServiceUnavailable.with(error.to_string()),
             BucketError::Change(error) => error.into(),
             BucketError::Objects(error) => error.into(),
-            error => Code::NoSuchBucket.with(error.to_string()),
+            error => Code::of(error.class()).with(error.to_string()),
         }
     }
 }

@@ -9,6 +9,7 @@ use quoit_certificates::bearer::Bearer;
 use quoit_certificates::roles::AccessRules;
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
+use quoit_protocol::Cause;
 use quoit_protocol::access::ACCESS_SINCE;
 use quoit_protocol::activity::{Measured, OperationActivity};
 use quoit_protocol::change::EXACT_CHANGES_SINCE;
@@ -348,7 +349,9 @@ fn audit_outcome(failure: &Failure) -> AuditOutcome {
 pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
     match failure.code {
         _ if failure.unknown => RequestOutcome::Unknown,
-        FailureCode::Overloaded if failure.exceeded().is_none() => RequestOutcome::Overloaded,
+        FailureCode::Overloaded if failure.cause() == Cause::Overloaded => {
+            RequestOutcome::Overloaded
+        }
         FailureCode::Unavailable | FailureCode::NotServing => RequestOutcome::Unavailable,
         _ => RequestOutcome::Refused,
     }

@@ -20,22 +20,21 @@ fn failures() -> Vec<(String, OperationError)> {
     let trail = || Trail { attempts: 1, ..Trail::default() };
     let refused = |failure| OperationError::Refused { failure, trail: trail() };
     let of_client = [
-        OperationError::Overloaded { in_flight_max: 1 },
-        OperationError::TooLarge { what: "the key", bytes: 2, bytes_max: 1 },
-        OperationError::Level(Level::Exactly(9).required(1).expect_err("too many")),
-        OperationError::UnknownTable(TableId(1)),
-        OperationError::Timeout { trail: trail() },
-        OperationError::Unreachable { trail: trail() },
-        OperationError::Unknown { acknowledged: 1, required: 2, trail: trail() },
-        OperationError::Damaged { trail: trail() },
+        ("Overloaded", OperationError::Overloaded { in_flight_max: 1 }),
+        ("TooLarge", OperationError::TooLarge { what: "the key", bytes: 2, bytes_max: 1 }),
+        ("Level", OperationError::Level(Level::Exactly(9).required(1).expect_err("too many"))),
+        ("UnknownTable", OperationError::UnknownTable(TableId(1))),
+        ("Timeout", OperationError::Timeout { trail: trail() }),
+        ("Unreachable", OperationError::Unreachable { trail: trail() }),
+        ("Unknown", OperationError::Unknown { acknowledged: 1, required: 2, trail: trail() }),
+        ("Damaged", OperationError::Damaged { trail: trail() }),
+        ("NoDatacenter", OperationError::Datacenter(DatacenterError::Unknown { name: "d".into() })),
+        (
+            "DatacenterAway",
+            OperationError::Datacenter(DatacenterError::Unreachable { name: "d".into() }),
+        ),
     ];
-    let mut all = Vec::from(of_client.map(|error| (variant(&error), error)));
-    for error in [
-        DatacenterError::Unknown { name: "d".into() },
-        DatacenterError::Unreachable { name: "d".into() },
-    ] {
-        all.push((format!("Datacenter:{}", variant(&error)), OperationError::Datacenter(error)));
-    }
+    let mut all = Vec::from(of_client.map(|(name, error)| (name.to_owned(), error)));
     for code in [
         WrongConfiguration,
         Overloaded,
@@ -62,10 +61,6 @@ fn failures() -> Vec<(String, OperationError)> {
         ));
     }
     all
-}
-
-fn variant(value: &impl std::fmt::Debug) -> String {
-    format!("{value:?}").chars().take_while(char::is_ascii_alphabetic).collect()
 }
 
 fn exit(error: impl Into<CommandError>) -> String {

@@ -1,7 +1,8 @@
 //! Counters of events since the start, for status reports and metrics.
 
+use quoit_protocol::Cause;
+use quoit_protocol::ClientResponse;
 use quoit_protocol::transaction::TransactionVerdict;
-use quoit_protocol::{ClientResponse, FailureCode};
 
 /// Numbers of events since the start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -148,9 +149,7 @@ impl Counters {
             | ClientResponse::IndexPage(_)
             | ClientResponse::KeyPage(_)
             | ClientResponse::SpanPage(_) => self.pages += 1,
-            ClientResponse::Failure(failure)
-                if failure.code == FailureCode::Overloaded && failure.exceeded().is_none() =>
-            {
+            ClientResponse::Failure(failure) if failure.cause() == Cause::Overloaded => {
                 self.overloaded += 1;
             }
             ClientResponse::Failure(failure) if failure.unknown => self.unknown += 1,

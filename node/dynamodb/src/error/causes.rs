@@ -2,10 +2,8 @@
 
 use quoit_client::feed::WatchError;
 use quoit_client::transaction::{Obstacle, TransactionError, UnfitTransaction};
-use quoit_client::{
-    EditError, Exceeded, FailureCode, OperationError, ReadError, TableChangeError, TableError,
-    WriteError, with_sources,
-};
+use quoit_client::{Cause, Class};
+use quoit_client::{EditError, ReadError, TableChangeError, TableError, with_sources};
 use quoit_gateway::{Refusal, SignatureRefusal};
 use quoit_items::legacy::LegacyError;
 use quoit_items::partiql::StatementError;
@@ -76,15 +74,7 @@ impl From<Refusal> for Error {
 
 impl From<ReadError> for Error {
     fn from(cause: ReadError) -> Self {
-        let kind = match cause {
-            ReadError::UnknownTable { .. } => return Self::not_found(),
-            ReadError::Overloaded { .. } => Kind::Throttling,
-            ReadError::TooLarge { .. } => Kind::Validation,
-            ReadError::Refused { code, ref message, .. } => of_refusal(code, message),
-            ReadError::Damaged { .. } => Kind::InternalServer,
-            _ => Kind::ServiceUnavailable,
-        };
-        Self::new(kind, with_sources(&cause))
+        by_class(cause.class(), &cause)
     }
 }
 
@@ -106,21 +96,13 @@ impl From<WatchError> for Error {
 
 impl From<EditError> for Error {
     fn from(cause: EditError) -> Self {
-        let kind = match cause {
-            _ if cause.is_unknown() => Kind::InternalServer,
-            EditError::ConditionFalse { item } => return Self::condition_false(item),
-            EditError::Invalid { reason } => return Self::invalid(reason),
-            EditError::Write(WriteError::UnknownTable { .. }) => return Self::not_found(),
-            EditError::Write(WriteError::Overloaded { .. }) => Kind::Throttling,
-            EditError::Write(WriteError::TooLarge { .. }) => Kind::Validation,
-            EditError::Write(WriteError::Refused { code, ref message, .. }) => {
-                of_refusal(code, message)
-            }
-            EditError::Write(_) => Kind::ServiceUnavailable,
+        match cause {
+            EditError::ConditionFalse { item } => Self::condition_false(item),
+            EditError::Invalid { reason } => Self::invalid(reason),
             // The edit is decided, but the items that the request asks for are lost. They are never guessed.
-            _ => Kind::InternalServer,
-        };
-        Self::new(kind, with_sources(&cause))
+            EditError::ItemsLost { .. } => Self::new(Kind::InternalServer, cause),
+            cause => by_class(cause.class(), &cause),
+        }
     }
 }
 
@@ -164,28 +146,27 @@ impl From<TransactionError> for Error {
 impl From<TableChangeError> for Error {
     fn from(cause: TableChangeError) -> Self {
         let kind = match cause {
-            _ if cause.is_unknown() => Kind::InternalServer,
             TableChangeError::UnknownTable { .. } => Kind::ResourceNotFound,
             TableChangeError::Exists | TableChangeError::SchemaChanged => Kind::ResourceInUse,
             TableChangeError::Full => Kind::LimitExceeded,
-            TableChangeError::Schema(_)
-            | TableChangeError::Options(_)
-            | TableChangeError::Datacenters(_)
-            | TableChangeError::Refused { code: FailureCode::Invalid, .. } => Kind::Validation,
-            TableChangeError::NotSent(OperationError::Overloaded { .. }) => Kind::Throttling,
-            TableChangeError::Refused { code, ref message, .. } => of_refusal(code, message),
-            _ => Kind::ServiceUnavailable,
+            _ => return by_class(cause.class(), &cause),
         };
         Self::new(kind, with_sources(&cause))
     }
 }
 
-fn of_refusal(code: FailureCode, message: &str) -> Kind {
-    match (code, Exceeded::of(code, message)) {
-        (_, Some(Exceeded::Bytes)) => Kind::ItemCollectionSizeLimitExceeded,
-        (_, Some(_)) => Kind::ProvisionedThroughputExceeded,
-        // After a conflict, the key is too busy.
-        (FailureCode::Overloaded | FailureCode::Conflict, None) => Kind::Throttling,
-        _ => Kind::ServiceUnavailable,
-    }
+/// The error for a failure that has no special one.
+fn by_class(class: Class, cause: &dyn std::error::Error) -> Error {
+    let kind = match class.cause {
+        _ if class.is_unknown => Kind::InternalServer,
+        Cause::Missing => return Error::not_found(),
+        Cause::Invalid | Cause::Conflict => Kind::Validation,
+        Cause::Forbidden => Kind::AccessDenied,
+        Cause::Contended | Cause::Overloaded => Kind::Throttling,
+        Cause::Throttled => Kind::ProvisionedThroughputExceeded,
+        Cause::Full => Kind::ItemCollectionSizeLimitExceeded,
+        Cause::Unsupported | Cause::Closed | Cause::Unavailable => Kind::ServiceUnavailable,
+        Cause::Damaged => Kind::InternalServer,
+    };
+    Error::new(kind, with_sources(cause))
 }
