@@ -16,12 +16,14 @@ use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::client::{Client, Clock, DriverHandle, Known, trail_of};
-use crate::connection::{CERTIFICATE_REFUSED, NODE_REFUSED};
-use crate::contacts::Contacts;
-use crate::credentials::{CredentialFiles, Credentials, IdentityFiles, read};
-use crate::driver::Driver;
-use crate::{FoundingClient, Profile, Trail, TrailEntry, tls};
+use crate::client::{Client, DriverHandle, Known, trail_of};
+use crate::runtime::Tokio;
+use crate::transport::connection::{CERTIFICATE_REFUSED, NODE_REFUSED};
+use crate::transport::contacts::Contacts;
+use crate::transport::credentials::{CredentialFiles, Credentials, IdentityFiles, read};
+use crate::transport::driver::Driver;
+use crate::transport::tls;
+use crate::{FoundingClient, Profile, Trail, TrailEntry};
 
 /// Default for the maximum number of requests in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -470,7 +472,7 @@ impl ClientBuilder {
             zone: self.zone,
             datacenter: self.datacenter,
         };
-        let clock = Clock::start();
+        let clock = Tokio::start();
         let (commands, commands_taken) = mpsc::channel(self.in_flight_max);
         let (known, known_seen) = watch::channel(Known::default());
         let driver = Driver::new(
@@ -487,7 +489,7 @@ impl ClientBuilder {
         let handle = DriverHandle::new(
             commands,
             known_seen,
-            clock,
+            Arc::new(clock),
             self.in_flight_max,
             self.profile,
             dropped_count,

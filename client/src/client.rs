@@ -1,5 +1,11 @@
 //! [`Client`]: a handle that submits requests to the driver task, which owns the connections.
 
+pub(crate) mod members;
+pub(crate) mod metrics;
+pub(crate) mod profile;
+pub(crate) mod service;
+mod spread;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -18,23 +24,26 @@ use quoit_protocol::{
     RunScrub, TableChange, status::NodeStatus,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, TableId, VnodeIndex};
-use quoit_session::{Answer, Instant, Operation, OperationError, Request, Retry, Service};
+use quoit_session::{Answer, Operation, OperationError, Request, Retry, Service};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::quota::Admission;
+use crate::runtime::{Backoff, Runtime};
+use crate::tables::quota::Admission;
 use crate::{
     ClientBuilder, Metrics, Profile, ReadError, StatusError, Table, TableChangeError, TableError,
     Trail,
 };
 
-/// If a table is unknown, the client asks again after each of these pauses, in milliseconds. If the table has just been
+/// If a table is unknown, the client asks again after each of these pauses. If the table has just been
 /// created, some nodes do not have the record that names it yet, and one of them may have answered.
-pub(crate) const NEW_TABLE_PAUSES_MS: [u64; 3] = [20, 80, 300];
+pub(crate) fn new_table_pauses() -> impl Iterator<Item = Duration> {
+    Backoff::new(30, 200).take(4)
+}
 
 /// The result of an operation, from the driver.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub struct Ended {
     pub(crate) outcome: Result<Answered, OperationError>,
     /// The id of a change, under which it can be repeated if its outcome is unknown. `None` for other operations.
     pub(crate) change: Option<ChangeId>,
@@ -73,7 +82,7 @@ pub struct Client {
 pub(crate) struct DriverHandle {
     commands: mpsc::Sender<Command>,
     known: watch::Receiver<Known>,
-    pub(crate) clock: Clock,
+    pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) in_flight_max: usize,
     pub(crate) profile: Profile,
     dropped_count: DroppedCount,
@@ -86,55 +95,45 @@ pub(crate) type DroppedCount = Arc<AtomicUsize>;
 
 /// What the driver has learned from the nodes, published to all handles.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Known {
-    pub(crate) record: Option<Arc<ClusterRecord>>,
-    pub(crate) limits: Option<Limits>,
+#[doc(hidden)]
+pub struct Known {
+    pub record: Option<Arc<ClusterRecord>>,
+    pub limits: Option<Limits>,
     /// The greatest hybrid time in the nodes' answers when the record came.
-    pub(crate) time: HybridTime,
+    pub time: HybridTime,
 }
 
 /// A message from a handle to the driver.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly every command is the large one")]
-pub(crate) enum Command {
+#[doc(hidden)]
+pub enum Command {
     Submit { operation: Operation, reply: oneshot::Sender<Ended> },
     Metrics { reply: oneshot::Sender<Metrics> },
     Close { done: oneshot::Sender<()> },
 }
 
-/// The monotonic clock of the session.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Clock {
-    start: std::time::Instant,
-}
-
-impl Clock {
-    pub(crate) fn start() -> Self {
-        Self { start: std::time::Instant::now() }
-    }
-
-    pub(crate) fn now(&self) -> Instant {
-        Instant(microseconds(self.start.elapsed()))
-    }
-
-    /// Converts a time of the session for tokio's timer.
-    pub(crate) fn timer(&self, at: Instant) -> tokio::time::Instant {
-        tokio::time::Instant::from_std(self.start + Duration::from_micros(at.0))
-    }
-}
-
-fn microseconds(duration: Duration) -> u64 {
+pub(crate) fn microseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Maximum timeout. Longer ones are shortened to it, so that adding one to the time cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+impl Ended {
+    /// The end of an operation, as the session has reported it.
+    pub fn new(outcome: Result<Answer, OperationError>, service: Service, took: Duration) -> Self {
+        let Service { change, transaction, is_forgotten, .. } = service;
+        let outcome = outcome.map(|answer| Answered { answer, service, took });
+        Self { outcome, change, transaction, is_forgotten }
+    }
+}
+
 impl DriverHandle {
     pub(crate) fn new(
         commands: mpsc::Sender<Command>,
         known: watch::Receiver<Known>,
-        clock: Clock,
+        runtime: Arc<dyn Runtime>,
         in_flight_max: usize,
         profile: Profile,
         dropped_count: DroppedCount,
@@ -142,7 +141,7 @@ impl DriverHandle {
         Self {
             commands,
             known,
-            clock,
+            runtime,
             in_flight_max,
             profile,
             dropped_count,
@@ -162,7 +161,7 @@ impl DriverHandle {
         profile: &Profile,
     ) -> Result<Submission, OperationError> {
         let timeout = profile.timeout_or_default();
-        let deadline = self.clock.now().plus_us(microseconds(timeout.min(TIMEOUT_MAX)));
+        let deadline = self.runtime.now().plus_us(microseconds(timeout.min(TIMEOUT_MAX)));
         let (reply, ended) = oneshot::channel();
         let retry = Retry {
             throttling: profile.present_throttling(),
@@ -241,6 +240,31 @@ impl Client {
     /// A builder with the defaults; it needs a cluster, contact points and an identity.
     pub fn builder() -> ClientBuilder {
         ClientBuilder::new()
+    }
+
+    /// A client whose driver is the caller: it takes the commands, and keeps `known` up to date. For the simulator.
+    #[doc(hidden)]
+    pub fn driven_by(
+        runtime: Arc<dyn Runtime>,
+        commands: mpsc::Sender<Command>,
+        known: watch::Receiver<Known>,
+        profile: Profile,
+    ) -> Self {
+        let in_flight_max = commands.max_capacity();
+        Self::new(DriverHandle::new(
+            commands,
+            known,
+            runtime,
+            in_flight_max,
+            profile,
+            Arc::default(),
+        ))
+    }
+
+    /// The source of time, tasks and randomness.
+    #[doc(hidden)]
+    pub fn runtime(&self) -> &(dyn Runtime + 'static) {
+        &*self.driver.runtime
     }
 
     pub(crate) fn new(driver: DriverHandle) -> Self {
@@ -432,10 +456,10 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub async fn table(&self, name: &str) -> Result<Table, TableError> {
-        for pause_ms in NEW_TABLE_PAUSES_MS {
+        for pause in new_table_pauses() {
             match self.table_now(name).await {
                 Err(TableError::Unknown { .. }) => {
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                    self.runtime().sleep(pause).await;
                 }
                 found => return found,
             }

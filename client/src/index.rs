@@ -25,7 +25,6 @@ mod pages;
 mod verify;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::index::{EntryContent, FIELDS_BYTES_MAX, IndexedValue};
@@ -35,11 +34,10 @@ use quoit_protocol::{FailureCode, Key};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, Phase};
 use quoit_ring::{ClusterRecord, HybridTime, RingKey, TableId};
 use quoit_session::Trail;
-use tokio::time::sleep;
 
 pub use self::pages::{IndexPage, IndexPages};
 pub use self::verify::{Fault, FaultKind, Verification, Verifier, VerifyError, VerifyEvent};
-use crate::client::NEW_TABLE_PAUSES_MS;
+use crate::client::new_table_pauses;
 use crate::items::{Item, KeySchema, KeyType};
 use crate::{Client, ReadError, Table};
 
@@ -109,10 +107,10 @@ impl Table {
             return Ok(index);
         }
         let client = Client::of_table(self);
-        for pause_ms in NEW_TABLE_PAUSES_MS {
+        for pause in new_table_pauses() {
             match self.index_in(&*client.refresh_record().await?, name) {
                 // Another client may have been told that the index is active, before the node that was asked has heard of it.
-                Err(IndexError::NotActive { .. }) => sleep(Duration::from_millis(pause_ms)).await,
+                Err(IndexError::NotActive { .. }) => client.runtime().sleep(pause).await,
                 found => return found,
             }
         }

@@ -75,86 +75,58 @@
 
 pub mod blocking;
 mod builder;
-mod calls;
-mod change;
 mod client;
-mod coalescing;
-mod conditional;
-mod connection;
-mod contacts;
-mod context;
-mod credentials;
-mod driver;
-mod edit;
 mod error;
-mod expiry_pass;
 pub mod feed;
-mod founding;
 pub mod index;
-mod key;
 pub mod large;
-mod link;
-#[cfg(test)]
-mod loopback;
-mod many;
-mod members;
-mod metrics;
 pub mod objects;
-mod ordered;
 mod pages;
-mod partition;
-mod profile;
-mod quota;
-mod resolve;
 #[doc(hidden)]
 pub mod rules;
-mod schema;
-mod service;
-mod session;
-mod sizes;
+#[doc(hidden)]
+pub mod runtime;
 mod table;
 mod tables;
-mod tls;
 pub mod tracking;
 pub mod transaction;
-mod typed;
-mod update;
+mod transport;
 mod vocabulary;
-mod write;
 
 pub use builder::{ClientBuilder, ConnectError, Identity};
-pub use calls::Calls;
-pub use change::Changed;
 pub use client::Client;
-pub use conditional::ConditionError;
 #[doc(hidden)]
-pub use connection::CERTIFICATE_REFUSED;
-pub use context::{Context, ParseContextError};
-pub use edit::{Edit, EditError, Edited};
+pub use client::members::MembersError;
+pub use client::metrics::{Kind, Metrics, Series};
+pub use client::profile::{Profile, RetryPolicy};
+pub use client::service::Service;
 pub use error::{ReadError, StatusError, TableChangeError, TableError, WriteError, with_sources};
-pub use expiry_pass::SettleExpiryError;
-#[doc(hidden)]
-pub use founding::FoundingClient;
-pub use key::{IntoKey, KeyPart};
-#[doc(hidden)]
-pub use members::MembersError;
-pub use metrics::{Kind, Metrics, Series};
 pub use pages::{Item, Pages, ScanRange};
-pub use partition::DeletePartitionError;
-pub use profile::{Profile, RetryPolicy};
 #[doc(inline)]
 pub use quoit_items as items;
 pub use quoit_protocol::{Cause, Class};
 #[doc(hidden)]
 pub use quoit_quic::{NameResolver, ResolveError};
 pub use quoit_ring::{Address, ParseAddressError};
-pub use resolve::{LastWriter, Max, Resolver, Union};
-pub use service::{Service, new_trace_id};
-pub use session::Session;
-pub use sizes::{TableSize, TableSizes, TrackingSize};
+pub use rules::expiry_pass::SettleExpiryError;
+pub use table::calls::Calls;
+pub use table::change::Changed;
+pub use table::conditional::ConditionError;
+pub use table::context::{Context, ParseContextError};
+pub use table::edit::{Edit, EditError, Edited};
+pub use table::key::{IntoKey, KeyPart};
+pub use table::partition::DeletePartitionError;
+pub use table::resolve::{LastWriter, Max, Resolver, Union};
+pub use table::session::Session;
+pub use table::typed::{Format, Sibling, TypedError, TypedReading, TypedTable};
+pub use table::update::{Change, UpdateError, Updated};
 pub use table::{Dot, Reading, Table, Value, Written};
-pub use typed::{Format, Sibling, TypedError, TypedReading, TypedTable};
-pub use update::{Change, UpdateError, Updated};
+pub use tables::sizes::{TableSize, TableSizes, TrackingSize};
+#[doc(hidden)]
+pub use transport::connection::CERTIFICATE_REFUSED;
+#[doc(hidden)]
+pub use transport::founding::FoundingClient;
+pub use transport::runtime::new_trace_id;
 
 pub use vocabulary::{
     Activity, AskRepair, CallAttempt, ChangeId, ChangeIdError, ClusterId, ClusterRecord,

@@ -30,7 +30,7 @@ mod writer;
 
 use std::ops::{Bound, Deref, RangeBounds};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::BytesMut;
 pub use quoit_objects::{
@@ -42,7 +42,7 @@ pub use quoit_objects::{
 #[doc(hidden)]
 pub use quoit_objects::{Cluster, Coder, Directory, Frozen, Tuning, Worker, decoding};
 use quoit_protocol::TableChange;
-use quoit_ring::{ClusterRecord, TableOptions, WallTime};
+use quoit_ring::{ClusterRecord, TableOptions};
 pub use quoit_ring::{Code, CodeError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
@@ -193,7 +193,14 @@ impl Bucket {
             match body.read_buf(&mut bytes).await {
                 Ok(0) => {
                     let (staged, ()) = writer.finish().await;
-                    return Ok(staged.publish(put.attributes, None, now(), &put.condition).await?);
+                    return Ok(staged
+                        .publish(
+                            put.attributes,
+                            None,
+                            self.table.driver.runtime.wall(),
+                            &put.condition,
+                        )
+                        .await?);
                 }
                 // A few bytes must not keep a whole buffer in memory.
                 Ok(count) if count < READ_BYTES / 4 => bytes = BytesMut::from(&bytes[..]),
@@ -246,7 +253,14 @@ impl Bucket {
         let reader = source.read(object, 0..object.info.size).await?;
         let (staged, ()) =
             Writer::new(self.upload(key, Some(object.info.size))?, ()).copy(reader).await?;
-        staged.publish(object.info.attributes.clone(), None, now(), condition).await
+        staged
+            .publish(
+                object.info.attributes.clone(),
+                None,
+                self.table.driver.runtime.wall(),
+                condition,
+            )
+            .await
     }
 
     /// Sets a text that endpoints read, such as the rules for CORS, or removes it with `None`. This needs the role `admin`.
@@ -318,10 +332,4 @@ impl Put {
     pub fn size(self, bytes: u64) -> Self {
         Self { size: Some(bytes), ..self }
     }
-}
-
-/// The time of this machine's clock.
-fn now() -> WallTime {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

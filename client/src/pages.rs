@@ -13,7 +13,7 @@ use quoit_session::{Answer, Trail};
 pub(crate) use self::export::Export;
 use self::scan::PartitionScan;
 use crate::client::Submission;
-use crate::ordered::OrderedScan;
+use crate::table::ordered::OrderedScan;
 use crate::{Context, ReadError, Table, Value};
 
 /// Default for the number of items that a request asks for.

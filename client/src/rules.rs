@@ -3,6 +3,8 @@
 //! A worker binds each deletion to an epoch that has its rule. The client that ends a rule waits until no round can be made under an
 //! earlier epoch, or until the nodes that could make one have lost their lease.
 
+pub(crate) mod expiry_pass;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +12,16 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use quoit_objects::{Answered, Cluster, Directory, Failed, Tuning, ViewCache};
+use quoit_objects::{Answered, Cluster, Directory, Failed, ViewCache};
 pub use quoit_objects::{ObjectWalk, Retries};
 use quoit_protocol::change::{KeyCondition, RULES_LEASE_MS, bind_context};
 use quoit_protocol::{ClientRequest, FailureCode};
 use quoit_ring::{ClusterRecord, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request, Trail, own_refusal};
-use tokio::time::{Instant, sleep, timeout_at};
 
-pub use crate::expiry_pass::ExpiryPass;
 use crate::objects::Objects;
+pub use crate::rules::expiry_pass::ExpiryPass;
+use crate::runtime::unless;
 use crate::{Client, Table, TableChangeError};
 
 /// The setting of a bucket that holds its lifecycle rules.
@@ -28,11 +30,10 @@ pub const LIFECYCLE_SETTING: &str = "lifecycle";
 const LEASE: Duration = Duration::from_millis(RULES_LEASE_MS + 500);
 /// How long a majority of the voters may take to follow a record that they have decided.
 const VOTERS_PATIENCE: Duration = Duration::from_secs(10);
-/// First pause before a member that is behind is asked again. It doubles each time.
-const ASK_PAUSE: Duration = Duration::from_millis(5);
 
 /// The members that are known to follow a record, or a later one.
 pub(crate) struct Followers<'a> {
+    client: &'a Client,
     record: &'a ClusterRecord,
     nodes: BTreeSet<NodeId>,
     unanswered: FuturesUnordered<BoxFuture<'a, NodeId>>,
@@ -40,16 +41,10 @@ pub(crate) struct Followers<'a> {
 
 impl<'a> Followers<'a> {
     pub(crate) fn of(client: &'a Client, record: &'a ClusterRecord) -> Self {
-        let wait = |node| async move {
-            let mut pause = ASK_PAUSE;
-            while client.epoch_of(node).await < Some(record.epoch) {
-                sleep(pause).await;
-                pause *= 2;
-            }
-            node
-        };
-        let unanswered = record.members.iter().map(|member| wait(member.id).boxed()).collect();
-        Self { record, nodes: BTreeSet::new(), unanswered }
+        let follows = move |node| async move { client.epoch_of(node).await >= Some(record.epoch) };
+        let unanswered =
+            record.members.iter().map(|it| client.ask_until(it.id, follows).boxed()).collect();
+        Self { client, record, nodes: BTreeSet::new(), unanswered }
     }
 
     /// Asks the members until enough of them follow, but no longer than `patience`. Returns whether enough do.
@@ -58,9 +53,9 @@ impl<'a> Followers<'a> {
         patience: Duration,
         is_enough: impl Fn(&Self) -> bool,
     ) -> bool {
-        let deadline = Instant::now() + patience;
+        let mut deadline = self.client.runtime().sleep(patience);
         while !is_enough(self) {
-            let Ok(Some(node)) = timeout_at(deadline, self.unanswered.next()).await else {
+            let Some(Some(node)) = unless(&mut deadline, self.unanswered.next()).await else {
                 return false;
             };
             self.nodes.insert(node);
@@ -124,10 +119,10 @@ impl Client {
 impl Table {
     /// The objects of this bucket. Their deletions and aborts succeed only while a setting is as in this handle's definition.
     pub fn objects_under(&self, setting: &'static str) -> Objects {
-        let tuning = Tuning::of(&self.definition, &Client::of_table(self).limits());
         let cluster =
             Arc::new(BoundCluster { inner: self.cluster(), table: self.clone(), setting });
-        let directory = Directory::new(cluster, self.definition.id, tuning, ViewCache::default());
+        let directory =
+            Directory::new(cluster, self.definition.id, self.tuning(), ViewCache::default());
         Objects::new(directory, self.definition.code())
     }
 }

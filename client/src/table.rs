@@ -1,5 +1,20 @@
 //! [`Table`]: a handle for a table, with its settings and reads. `write` and `change` have its writes.
 
+pub(crate) mod calls;
+pub(crate) mod change;
+pub(crate) mod conditional;
+pub(crate) mod context;
+pub(crate) mod edit;
+pub(crate) mod key;
+mod many;
+pub(crate) mod ordered;
+pub(crate) mod partition;
+pub(crate) mod resolve;
+pub(crate) mod session;
+pub(crate) mod typed;
+pub(crate) mod update;
+pub(crate) mod write;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

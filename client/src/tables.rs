@@ -1,5 +1,9 @@
 //! Functions of [`Client`] that create, alter and drop tables.
 
+pub(crate) mod quota;
+mod schema;
+pub(crate) mod sizes;
+
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;

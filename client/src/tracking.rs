@@ -1,6 +1,5 @@
 //! Change feeds and secondary indexes: their definitions, and the functions of [`Client`] that change them.
 
-mod spread;
 mod waiting;
 
 use std::sync::Arc;

@@ -14,9 +14,6 @@ use serde_json::{Value, json};
 use crate::notation::Unfit;
 use crate::text::safe_text;
 
-/// Maximum number of attempts to change a schema that other clients change at the same time.
-const ATTEMPTS_MAX: u32 = 4;
-
 /// Reads a key attribute: its name, a colon and its type, such as `id:S`. The name may have colons too.
 ///
 /// # Errors
@@ -154,22 +151,20 @@ pub async fn set_expiry_attribute(
     name: &str,
     attribute: Option<&str>,
 ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let record = client.refresh_record().await.unwrap_or_else(|_| client.record());
+    // If this fails, the nodes refuse a change that is based on an outdated schema.
+    let _ = client.refresh_record().await;
+    let changed = client.change_schema(|record| {
         let found = record.table(name).and_then(|it| Some((it.id, it.schema.as_deref()?.clone())));
         let (id, mut schema) =
             found.ok_or_else(|| TableChangeError::UnknownTable { table: name.to_owned() })?;
         // An earlier call may have ended before all nodes had stopped following the earlier attribute.
         if schema.expiry_attribute.as_deref() == attribute && !schema.is_expiry_pending {
-            return Ok(record);
+            return Ok(None);
         }
         schema.expiry_attribute = attribute.map(str::to_owned);
-        match client.set_schema(id, schema).await {
-            Err(TableChangeError::SchemaChanged) => {}
-            result => return result,
-        }
-    }
-    Err(TableChangeError::SchemaChanged)
+        Ok(Some((id, schema, Vec::new())))
+    });
+    changed.await
 }
 
 #[cfg(test)]

@@ -217,6 +217,7 @@ pub(crate) fn missing_table(error: &TableError, name: &str, options: &str) -> Co
 #[cfg(test)]
 mod tests {
     use quoit_client::TrailEntry;
+    use quoit_client::{DatacenterError, FailureCode};
 
     use super::*;
 

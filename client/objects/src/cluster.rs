@@ -24,6 +24,14 @@ pub trait Cluster: Debug + Send + Sync {
 
     /// Random bits. No two calls may return the same ones, in any process.
     fn random(&self) -> u128;
+
+    /// Runs a task that only tidies up, and so may be left out.
+    fn spawn(&self, _task: BoxFuture<'static, ()>) {}
+
+    /// Runs a long computation, if possible on another thread.
+    fn compute(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
 }
 
 /// The answer to a request.

@@ -7,15 +7,13 @@ use quoit_protocol::feed::{LaneOutcome, LanePage, LanePosition, ReadLane};
 use quoit_ring::tracking::{FeedId, Lane, Phase};
 use quoit_session::feed::LaneRefusal;
 use quoit_session::{Answer, Request};
-use tokio::time::Instant;
 
 use super::{Event, WatchError};
+use crate::runtime::Backoff;
 use crate::{Client, Profile, ReadError, Table};
 
-/// The first pause before a failed read is repeated. It doubles with each failure.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-/// The longest pause before a failed read is repeated.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses before a failed read is repeated.
+const PAUSES: Backoff = Backoff::new(20, 1_000);
 
 /// The numbers of the events that a lane has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,16 +76,18 @@ impl Table {
         request: ReadLane,
         patience: Duration,
     ) -> Result<LanePage, WatchError> {
-        let (mut failing_since, mut pause) = (None, PAUSE_MIN);
+        let runtime = &self.driver.runtime;
+        let mut failing_since = None;
+        let mut pauses = PAUSES;
         loop {
             match self.checked_lane_page(request.clone()).await {
                 Err(error)
                     if error.is_transient()
-                        && failing_since.get_or_insert_with(Instant::now).elapsed() < patience =>
+                        && runtime.since(*failing_since.get_or_insert(runtime.now()))
+                            < patience =>
                 {
                     tracing::debug!(%error, table = self.name(), "a watch asks again");
-                    tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    runtime.sleep(pauses.pause()).await;
                 }
                 result => return result,
             }

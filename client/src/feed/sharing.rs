@@ -1,6 +1,6 @@
 //! Request coalescing for watches. All watches that have caught up wait for the same number of a lane, so one request serves them.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,7 +26,7 @@ pub struct SharedReads(Arc<Mutex<Requests>>);
 struct Requests {
     /// By table, feed, lane and first number. The watches own the requests, so a request ends with its last watch.
     running:
-        HashMap<(TableId, FeedId, Lane, LanePosition), WeakShared<BoxFuture<'static, PageResult>>>,
+        BTreeMap<(TableId, FeedId, Lane, LanePosition), WeakShared<BoxFuture<'static, PageResult>>>,
     sweep_count: usize,
 }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::PART_BYTES;
 use crate::Key;
+use crate::runtime::Runtime;
 
 /// The first bytes of a manifest. Other values are not manifests.
 const MAGIC: &[u8; 4] = b"QLV1";
@@ -17,8 +18,9 @@ pub(super) struct UploadId(u64, u64);
 
 impl UploadId {
     /// Draws a new id.
-    pub(super) fn draw() -> Result<Self, getrandom::Error> {
-        Ok(Self(getrandom::u64()?, getrandom::u64()?))
+    pub(super) fn draw(runtime: &(dyn Runtime + 'static)) -> Self {
+        let (high, low) = runtime.new_id();
+        Self(high, low)
     }
 
     /// The key of a part.

@@ -1,7 +1,7 @@
 //! The sweep: deletes parts that have no manifest.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::LargeValues;
 use super::manifest::{Manifest, UploadId};
@@ -47,7 +47,7 @@ impl LargeValues {
     pub async fn sweep(&self, older_than: Duration) -> Result<Swept, SweepError> {
         // Take the time before reading the manifests: parts that are old enough by then have a manifest already, or
         // will never get one.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = Duration::from_millis(self.parts.driver.runtime.wall().0);
         let before = now.saturating_sub(older_than).as_millis();
         let mut known: BTreeSet<UploadId> = BTreeSet::new();
         let mut values = self.values.export();

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::manifest::{Manifest, UploadId};
 use super::{LargeReading, LargeValues, PART_BYTES, WINDOW};
-use crate::write::BegunWrite;
+use crate::table::write::BegunWrite;
 use crate::{Context, IntoKey, Key, WriteError, Written};
 
 /// Why a large value was not written, or is not known to be written.
@@ -81,7 +81,7 @@ impl LargeValues {
         let manifest = if first.len() < PART_BYTES {
             Manifest { length: first.len() as u64, upload: None, inline: first }
         } else {
-            let upload = UploadId::draw().map_err(LargeWriteError::Random)?;
+            let upload = UploadId::draw(&*self.parts.driver.runtime);
             let mut written = 0;
             match self.put_parts(upload, first, &mut input, &mut written).await {
                 Ok(length) => Manifest { length, upload: Some(upload), inline: Bytes::new() },

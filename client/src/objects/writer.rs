@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_ring::WallTime;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::oneshot;
 
 use super::{
     Attributes, Checksum, Condition, Etag, EtagHasher, ObjectError, ObjectInfo, Part, Reader,
@@ -32,7 +32,7 @@ pub struct Writer<D> {
     batch_bytes: usize,
     /// The hashes, unless `job` has them.
     hashes: Option<(EtagHasher, D)>,
-    job: Option<JoinHandle<(EtagHasher, D)>>,
+    job: Option<oneshot::Receiver<(EtagHasher, D)>>,
 }
 
 /// An object or a part whose bytes are complete, and that nobody sees yet.
@@ -111,7 +111,11 @@ impl<D: Digest> Writer<D> {
         };
         match std::mem::take(&mut self.batch_bytes) {
             ..INLINE_BYTES => self.hashes = Some(hash()),
-            _ => self.job = Some(spawn_blocking(hash)),
+            _ => {
+                let (sender, job) = oneshot::channel();
+                self.upload.get().cluster().compute(Box::new(|| _ = sender.send(hash())));
+                self.job = Some(job);
+            }
         }
     }
 
@@ -188,10 +192,8 @@ impl Unfinished {
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        if let (Some(upload), Ok(runtime)) =
-            (self.0.take_if(|it| it.has_begun()), tokio::runtime::Handle::try_current())
-        {
-            runtime.spawn(upload.abandon());
+        if let Some(upload) = self.0.take_if(|it| it.has_begun()) {
+            upload.cluster().spawn(Box::pin(upload.abandon()));
         }
     }
 }

@@ -6,13 +6,12 @@ use futures_util::future::join_all;
 use quoit_protocol::feed::sweep_entry;
 use quoit_ring::tracking::Phase;
 use quoit_ring::{ClusterRecord, Table, TableId};
-use tokio::time::{sleep, timeout};
 
+use crate::runtime::Backoff;
 use crate::{Client, ReadError};
 
-/// The first pause between two requests for the record. A small table is swept at once, so the pauses begin short, and double.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses between two requests for the record. A small table is swept at once, so they begin short.
+const PAUSES: Backoff = Backoff::new(20, 500);
 /// How long a report of progress waits for the status of a node, which may be down.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -64,7 +63,7 @@ impl Client {
         awaited: Awaited<'_>,
         mut report: impl FnMut(SweepProgress),
     ) -> Result<(), WaitError> {
-        let mut pause = PAUSE_MIN;
+        let mut pauses = PAUSES;
         loop {
             let record = self.refresh_record().await?;
             let dropped = || WaitError::Withdrawn(format!("the cluster has no table {table:?}"));
@@ -74,14 +73,16 @@ impl Client {
                 return Ok(());
             };
             report(SweepProgress { phase, permille: self.sweep_permille(&record, table.id).await });
-            sleep(pause).await;
-            pause = PAUSE_MAX.min(2 * pause);
+            self.runtime().sleep(pauses.pause()).await;
         }
     }
 
     async fn sweep_permille(&self, record: &ClusterRecord, table: TableId) -> Option<u16> {
         let name = sweep_entry(table);
-        let asked = record.members.iter().map(|it| timeout(STATUS_TIMEOUT, self.status(it.id)));
+        let asked = record
+            .members
+            .iter()
+            .map(|it| self.runtime().within(STATUS_TIMEOUT, self.status(it.id)));
         let statuses = join_all(asked).await.into_iter().flatten().flatten();
         statuses.filter_map(|status| status.counter(&name)?.try_into().ok()).min()
     }

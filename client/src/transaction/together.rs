@@ -1,13 +1,13 @@
 //! Reads several keys at one moment, and updates them with optimistic concurrency control.
 
 use super::{Action, Committed, KeyResult, Obstacle, TransactionError};
-use crate::update::pause;
+use crate::runtime::Backoff;
 use crate::{Change, Client, IntoKey, Key, Table, Value};
 
 /// Maximum number of rounds of an update. With their pauses, they take about 7 s.
 const ROUNDS_MAX: u32 = 64;
-/// Greatest upper limit of the pauses between rounds. It is greater than for single keys, because a round takes longer.
-const PAUSE_MS_MAX: u64 = 256;
+/// The upper limits of the pauses between rounds. They are greater than for single keys, because a round takes longer.
+const PAUSES: Backoff = Backoff::new(1, 256);
 
 /// The result of a successful [`Client::update_together`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +68,7 @@ impl Client {
         mut change: impl FnMut(&[Option<Value>]) -> C,
     ) -> Result<UpdatedTogether, TransactionError> {
         let keys: Vec<_> = keys.into_iter().map(|(table, key)| (table, key.into_key())).collect();
+        let mut pauses = PAUSES;
         for rounds in 1..=ROUNDS_MAX {
             match self.update_once(&keys, &mut change).await {
                 Ok(committed) => return Ok(UpdatedTogether { committed, rounds }),
@@ -78,7 +79,7 @@ impl Client {
                 }
                 Err(error) => return Err(error),
             }
-            tokio::time::sleep(pause(rounds, PAUSE_MS_MAX)).await;
+            pauses.give_way(&*self.driver.runtime).await;
         }
         Err(TransactionError::Overtaken { rounds: ROUNDS_MAX })
     }

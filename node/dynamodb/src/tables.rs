@@ -4,13 +4,11 @@
 //! the next request sees the change, whichever node it asks.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use quoit_client::tracking::{Feed, Index, Tracking, TrackingChange};
-use quoit_client::{Client, ClusterId, ClusterRecord, TableChangeError, TableId, TableSchema};
+use quoit_client::{Client, ClusterId, ClusterRecord, TableId, TableSchema};
 use quoit_gateway::{ActionOutcome, Need};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use crate::context::{Context, TIMEOUT};
 use crate::error::{Error, Kind};
@@ -40,14 +38,8 @@ pub(crate) use tags::{ListTagsOfResource, TagResource, UntagResource};
 pub(crate) use time_to_live::{DescribeTimeToLive, UpdateTimeToLive};
 pub(crate) use update::UpdateTable;
 
-/// How often a change is computed again because other changes of the same table came first.
-const CHANGE_TRIES_MAX: u32 = 8;
 /// Number of changes for which a table lists the call that has made them.
 const CALLS_LISTED_MAX: usize = 16;
-/// How long the answer to a change waits for members that do not have its record yet.
-const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause before such a member is asked again.
-const SPREAD_PAUSE: Duration = Duration::from_millis(5);
 
 /// The tables of the cluster at one moment.
 pub(crate) struct Catalog {
@@ -137,44 +129,32 @@ impl Catalog {
         apply: impl Fn(&mut StoredTable) -> Result<Vec<TrackingChange>, Error>,
     ) -> Result<StoredTable, Error> {
         let call = context.attempt.map(|attempt| attempt.call);
-        for _ in 0..CHANGE_TRIES_MAX {
+        let client = self.client.clone();
+        let mut new = self.table(context, name)?;
+        let changed = client.change_schema::<Error>(|record| {
+            self.record = Arc::clone(record);
             let old = self.table(context, name)?;
+            new = old.clone();
             if call.is_some_and(|call| old.settings.changed_by.contains(&call)) {
-                return Ok(old);
+                return Ok(None);
             }
-            let mut new = old.clone();
             let tracking = apply(&mut new)?;
             if new == old && tracking.is_empty() {
-                return Ok(old);
+                return Ok(None);
             }
             let calls = call.into_iter().chain(old.settings.changed_by);
             new.settings.changed_by = calls.take(CALLS_LISTED_MAX).collect();
             new.schema.settings = new.settings.encode();
-            match self.client.set_schema_and_tracking(new.id, new.schema.clone(), tracking).await {
-                Ok(record) => {
-                    self.adopt(record).await;
-                    let changed = self.find(name)?.filter(|table| table.id == new.id);
-                    return Ok(changed.unwrap_or(new));
-                }
-                Err(TableChangeError::SchemaChanged) => {
-                    self.record = self.client.refresh_record().await?;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Err(TableChangeError::SchemaChanged.into())
+            Ok(Some((new.id, new.schema.clone(), tracking)))
+        });
+        let record = changed.await?;
+        self.adopt(record).await;
+        Ok(self.find(name)?.filter(|table| table.id == new.id).unwrap_or(new))
     }
 
     /// Takes the record that a change has made, and waits until the members have it.
     async fn adopt(&mut self, record: Arc<ClusterRecord>) {
-        let (client, epoch) = (&self.client, record.epoch);
-        let waits = record.members.iter().map(|member| async move {
-            while client.status(member.id).await.is_ok_and(|status| status.epoch < epoch) {
-                sleep(SPREAD_PAUSE).await;
-            }
-        });
-        // The change is done in any case. A member that is slow or away gets the record later.
-        let _ = timeout(SPREAD_TIMEOUT, join_all(waits)).await;
+        self.client.wait_for_members(&record).await;
         self.record = record;
     }
 }

@@ -1,19 +1,18 @@
 //! Asks the members about backups, changes the schedule, and has members inspect the bucket.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use quoit_admin::STATUS_PATIENCE;
 use quoit_cli::{CommandError, command};
+use quoit_client::runtime::Backoff;
 use quoit_client::{Client, MembersError, NodeId, new_trace_id};
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion, Inspection, Inventory};
 use quoit_ring::backup::{BackupChange, Schedule};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-/// The first pause between two questions to a node that is at work. Each further one is twice as long.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses of a command that waits for nodes.
+pub(super) const PAUSES: Backoff = Backoff::new(20, 500);
 /// Maximum number of questions in a row that a node may leave unanswered while it inspects the bucket.
 const SILENCES_MAX: u32 = 3;
 
@@ -82,20 +81,6 @@ impl Answers {
     }
 }
 
-/// The pauses of a command that waits for nodes.
-pub(super) struct Pauses(Duration);
-
-impl Pauses {
-    pub(super) fn new() -> Self {
-        Self(PAUSE_MIN)
-    }
-
-    pub(super) async fn wait(&mut self) {
-        sleep(self.0).await;
-        self.0 = PAUSE_MAX.min(2 * self.0);
-    }
-}
-
 /// Has a member inspect the bucket of the schedule. Those without a problem are preferred.
 pub(super) async fn inspect_through_any(
     client: &Client,
@@ -136,12 +121,12 @@ pub(super) async fn inspect(
         started = client.backups(node, BackupQuestion::Start(number, Inspection::List)).await;
     }
     let mut inspected = started?.inspected;
-    let (mut pauses, mut silences) = (Pauses::new(), 0);
+    let (mut pauses, mut silences) = (PAUSES, 0);
     loop {
         if let Some(result) = inspected.take() {
             return Ok(result);
         }
-        pauses.wait().await;
+        tokio::time::sleep(pauses.pause()).await;
         match client.backups(node, BackupQuestion::Result(number)).await {
             Ok(answer) => (inspected, silences) = (answer.inspected, 0),
             Err(MembersError::NotDone(_)) if silences < SILENCES_MAX => silences += 1,

@@ -12,7 +12,7 @@ use quoit_protocol::backup::{BackupAnswer, Inspection};
 use quoit_ring::backup::{BackupChange, BackupPolicy, BackupTime, LATE_SECONDS_MAX, Schedule};
 use serde_json::{Value, json};
 
-use super::cluster::{Answers, Pauses, inspect, inspect_through_any};
+use super::cluster::{Answers, PAUSES, inspect, inspect_through_any};
 use super::{keeping, latest, show};
 
 /// Number of kept backups from which a schedule gets a warning. After each backup, a node reads all its manifests.
@@ -209,10 +209,10 @@ async fn wait_for_parts(
     before: &Answers,
     time: BackupTime,
 ) -> Result<Answers, CommandError> {
-    let (began, mut pauses) = (Instant::now(), Pauses::new());
+    let (began, mut pauses) = (Instant::now(), PAUSES);
     let mut progress = Progress::new("upload", None);
     loop {
-        pauses.wait().await;
+        tokio::time::sleep(pauses.pause()).await;
         let answers = before.ask_again(client).await?;
         // A node that has begun in time may need as long again to flush its memory.
         let may_begin = began.elapsed() <= Duration::from_secs(2 * LATE_SECONDS_MAX);

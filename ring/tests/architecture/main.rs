@@ -11,6 +11,7 @@ use std::process::Command;
 
 mod builds;
 mod circles;
+mod library;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.

@@ -16,10 +16,6 @@ use crate::failure::CommandError;
 use crate::members::is_for_another;
 use crate::output::note;
 
-/// How long a command waits until a member enforces a change.
-const SPREAD_PATIENCE: Duration = Duration::from_secs(5);
-/// Pause between two questions to a member that does not enforce a change yet.
-const ASK_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of times that a change is sent again because changes of others came first.
 const CONFLICTS_MAX: usize = 100;
 
@@ -91,23 +87,22 @@ impl Rules {
         {
             nodes = to_ask(&record, &self.distrusted);
         }
-        let waits = nodes
-            .iter()
-            .map(|node| timeout(SPREAD_PATIENCE, wait_for(client, *node, epoch, is_locked_out)));
-        let mut changed = Self {
+        let enforces = |node| async move {
+            match client.access(node, AccessAction::Show).await {
+                Ok(answer) => answer.epoch >= epoch,
+                // If the change takes the role from this client, a member shows it by a refusal.
+                Err(error) => is_locked_out && matches!(error, MembersError::Forbidden { .. }),
+            }
+        };
+        let enforcing = client.wait_for_each(&nodes, enforces).await;
+        nodes.retain(|node| !enforcing.contains(node));
+        Ok(Self {
             access: rules,
             epoch,
-            enforcing: Vec::new(),
-            behind: Vec::new(),
+            enforcing,
+            behind: nodes,
             distrusted: self.distrusted.clone(),
-        };
-        for (node, waited) in nodes.iter().zip(join_all(waits).await) {
-            match waited {
-                Ok(()) => changed.enforcing.push(*node),
-                Err(_) => changed.behind.push(*node),
-            }
-        }
-        Ok(changed)
+        })
     }
 
     async fn decide(
@@ -206,16 +201,4 @@ pub(super) async fn files_of(
         .await
         .into_iter()
         .collect()
-}
-
-/// Returns when a member enforces the record of `epoch`. If that record takes the role from this client, the member shows
-/// it by a refusal.
-async fn wait_for(client: &Client, node: NodeId, epoch: Epoch, is_locked_out: bool) {
-    loop {
-        match client.access(node, AccessAction::Show).await {
-            Ok(answer) if answer.epoch >= epoch => return,
-            Err(MembersError::Forbidden { .. }) if is_locked_out => return,
-            _ => sleep(ASK_INTERVAL).await,
-        }
-    }
 }

@@ -12,6 +12,7 @@ use quoit_client::WallTime;
 use quoit_client::objects::{
     Attributes, Bucket, Condition, Etag, EtagHasher, Object, ObjectError, Reader, Writer,
 };
+use quoit_client::runtime::Backoff;
 
 use super::folder::{Download, Unfinished, path_in};
 use super::plan::{End, Job};
@@ -21,12 +22,9 @@ use crate::failure::CommandError;
 /// Number of bytes that are read from a file at a time.
 const PIECE_BYTES: u64 = 512 << 10;
 /// The pauses before a transfer, or the read of a chunk, is tried again. Together they outlast the detection of a failed node.
-const PAUSES: [Duration; 4] = [
-    Duration::from_millis(200),
-    Duration::from_secs(1),
-    Duration::from_secs(3),
-    Duration::from_secs(6),
-];
+fn pauses() -> impl Iterator<Item = Duration> {
+    Backoff::new(700, 6_000).take(4)
+}
 
 /// What all transfers of a command share.
 pub(super) struct Transfers {
@@ -51,7 +49,7 @@ impl Transfers {
     pub(super) async fn run(&self, job: &Job<'_>) -> Result<Option<u64>, CommandError> {
         // A stream cannot be read again, and a download repeats single reads.
         let mut pauses =
-            PAUSES.iter().filter(|_| job.size.is_some() && matches!(job.target, End::Object(..)));
+            pauses().filter(|_| job.size.is_some() && matches!(job.target, End::Object(..)));
         let mut unknown = None;
         let failure = loop {
             let mut counter = Counter(&self.done, 0);
@@ -67,7 +65,7 @@ impl Transfers {
             match (failure, pauses.next()) {
                 (Failure::Cluster(error), Some(pause)) if error.is_transient() => {
                     unknown = unknown.or(error.is_unknown().then_some(error));
-                    tokio::time::sleep(*pause).await;
+                    tokio::time::sleep(pause).await;
                 }
                 // An earlier attempt may be done.
                 (failure, _) => break unknown.map_or(failure, Failure::Cluster),
@@ -272,7 +270,7 @@ async fn next(reader: &mut Reader) -> Result<Option<Bytes>, ObjectError> {
 async fn patiently<T>(
     mut read: impl AsyncFnMut() -> Result<T, ObjectError>,
 ) -> Result<T, ObjectError> {
-    for pause in PAUSES {
+    for pause in pauses() {
         match read().await {
             Err(error) if error.is_transient() => tokio::time::sleep(pause).await,
             outcome => return outcome,

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use quoit_client::runtime::Backoff;
 use quoit_client::{Client, ConnectError};
 
 use crate::arguments::ConnectionOptions;
 use crate::failure::{CommandError, one_line};
 use crate::output::note;
 
-/// Shortest and longest pause before the next attempt. The pause is a tenth of the time that the command has run.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses between the attempts.
+const PAUSES: Backoff = Backoff::new(100, 500);
 /// Time for which a command waits without saying why. Most waits are shorter.
 const QUIET_FOR: Duration = Duration::from_secs(2);
 
@@ -21,12 +21,19 @@ pub(super) struct Patience {
     /// The last reason that was shown, and when.
     shown: (String, Instant),
     has_changed: bool,
+    pauses: Backoff,
 }
 
 impl Patience {
     pub(super) fn new(options: &ConnectionOptions) -> Self {
         let began = Instant::now();
-        Self { began, limit: options.timeout(), shown: (String::new(), began), has_changed: false }
+        Self {
+            began,
+            limit: options.timeout(),
+            shown: (String::new(), began),
+            has_changed: false,
+            pauses: PAUSES,
+        }
     }
 
     /// Notes that the command may have changed something, so that giving up does not mean "not done" any more.
@@ -48,7 +55,7 @@ impl Patience {
             note(&format!("waiting: {reason}"));
             self.shown = (reason.to_owned(), Instant::now());
         }
-        tokio::time::sleep((self.began.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        tokio::time::sleep(self.pauses.pause()).await;
         Ok(())
     }
 

@@ -80,6 +80,12 @@ impl Bucket {
 }
 
 impl Upload {
+    /// Where this upload sends its requests.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> std::sync::Arc<dyn crate::Cluster> {
+        self.bucket.directory.keys.cluster.clone()
+    }
+
     pub(super) fn new(
         bucket: &Bucket,
         key: &str,

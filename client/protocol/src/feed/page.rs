@@ -31,7 +31,7 @@ pub struct ReadLane {
 }
 
 /// A place in a lane.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LanePosition {
     /// The oldest event that is not about to expire.
     Oldest,

@@ -12,12 +12,12 @@ use quoit_protocol::index::{IndexPage, QueryIndex};
 use quoit_protocol::{Head, Key, Scan};
 use quoit_ring::{HybridTime, NodeId};
 use quoit_session::Request;
-use tokio::time::{Instant, sleep};
 
 use super::{Entry, Fault, FaultKind, VerifyError};
 use crate::ReadError;
 use crate::index::Index;
 use crate::pages::page_with_lag;
+use crate::runtime::Instant;
 
 /// Number of suspects at which the comparison stops to settle them.
 const SUSPECTS_MAX: usize = 4_096;
@@ -47,7 +47,7 @@ pub(super) struct Suspects<'a> {
 
 impl<'a> Suspects<'a> {
     pub(super) fn new(index: &'a Index, margin: Duration) -> Self {
-        Self { index, margin, open: Vec::new(), found_at: Instant::now() }
+        Self { index, margin, open: Vec::new(), found_at: index.table.driver.runtime.now() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -67,7 +67,7 @@ impl<'a> Suspects<'a> {
                     Place { item: copied(&place.item), entry: copied(&place.entry) },
                     difference,
                 ));
-                self.found_at = Instant::now();
+                self.found_at = self.index.table.driver.runtime.now();
             }
         }
         Ok(())
@@ -78,7 +78,7 @@ impl<'a> Suspects<'a> {
         let (mut faults, mut changing) = (Vec::new(), 0);
         while !self.open.is_empty() {
             // The age is taken before the lag, and both before the lookups.
-            let age = self.found_at.elapsed();
+            let age = self.index.table.driver.runtime.since(self.found_at);
             let lag = if self.index.definition.is_local() { None } else { Some(self.lag().await?) };
             let is_overdue = lag.is_none_or(|lag| age > lag.saturating_add(self.margin));
             let (places, earlier): (Vec<_>, Vec<_>) =
@@ -96,7 +96,7 @@ impl<'a> Suspects<'a> {
                 if age > PATIENCE.saturating_add(self.margin) {
                     return Err(VerifyError::Lagging(lag.unwrap_or_default()));
                 }
-                sleep(PAUSE).await;
+                self.index.table.driver.runtime.sleep(PAUSE).await;
             }
         }
         Ok((faults, changing))

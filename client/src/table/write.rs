@@ -5,10 +5,10 @@ use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::{Key, Write};
 use quoit_ring::ConflictPolicy;
 use quoit_session::{Answer, Request};
-use tokio::task::JoinSet;
 
-use crate::change::ChangeFailure;
 use crate::client::Submission;
+use crate::runtime::Task;
+use crate::table::change::ChangeFailure;
 use crate::{Context, IntoKey, Service, Table, WriteError, Written};
 
 /// A write in progress.
@@ -16,8 +16,8 @@ use crate::{Context, IntoKey, Service, Table, WriteError, Written};
 pub(crate) enum BegunWrite {
     /// A single request. With a session, it includes the key.
     Sent { submission: Submission, of_session: Option<Key> },
-    /// A write to an ordered table takes several requests, so it has a task. Dropping the set cancels the task.
-    Ordered(JoinSet<Result<Written, WriteError>>),
+    /// A write to an ordered table takes several requests, so it has a task.
+    Ordered(Task<Result<Written, WriteError>>),
 }
 
 impl Table {
@@ -106,8 +106,7 @@ impl Table {
         context: &Context,
     ) -> Result<BegunWrite, WriteError> {
         if self.keeps_directory() {
-            let mut task = JoinSet::new();
-            task.spawn(self.clone().write_ordered(key, value));
+            let task = self.driver.runtime.begin(self.clone().write_ordered(key, value));
             return Ok(BegunWrite::Ordered(task));
         }
         let of_session = self.profile.session.is_some().then(|| key.clone());
@@ -145,13 +144,9 @@ impl Table {
     ) -> Result<Written, WriteError> {
         let (submission, of_session) = match begun? {
             BegunWrite::Sent { submission, of_session } => (submission, of_session),
-            BegunWrite::Ordered(mut task) => {
+            BegunWrite::Ordered(task) => {
                 // The task ends early only with its runtime.
-                return task
-                    .join_next()
-                    .await
-                    .and_then(Result::ok)
-                    .unwrap_or(Err(WriteError::Closed));
+                return task.await.unwrap_or(Err(WriteError::Closed));
             }
         };
         let done = submission

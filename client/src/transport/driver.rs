@@ -18,14 +18,15 @@ use quoit_session::{
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Sleep;
 
-use crate::client::{Answered, Clock, Command, DroppedCount, Ended, Known};
-use crate::coalescing::{Coalescing, may_wait};
-use crate::connection::{self, CLOSE_TIMEOUT, ConnectionId, LinkEvent, Target};
-use crate::contacts::Contacts;
-use crate::credentials::Credentials;
-use crate::link::{Link, MAIN, Opening};
-use crate::metrics::{Kind, Metrics};
-use crate::tls;
+use crate::client::metrics::{Kind, Metrics};
+use crate::client::{Command, DroppedCount, Ended, Known};
+use crate::runtime::{Runtime, Tokio};
+use crate::transport::coalescing::{Coalescing, may_wait};
+use crate::transport::connection::{self, CLOSE_TIMEOUT, ConnectionId, LinkEvent, Target};
+use crate::transport::contacts::Contacts;
+use crate::transport::credentials::Credentials;
+use crate::transport::link::{Link, MAIN, Opening};
+use crate::transport::tls;
 
 /// Maximum number of commands, and of connections' events, that are processed together.
 const BATCH_MAX: usize = 512;
@@ -39,7 +40,7 @@ pub(crate) struct Driver {
     cluster: ClusterId,
     endpoint: Endpoint,
     credentials: Arc<Credentials>,
-    clock: Clock,
+    clock: Tokio,
     commands: mpsc::Receiver<Command>,
     known: watch::Sender<Known>,
     link_event_sender: mpsc::Sender<LinkEvent>,
@@ -81,7 +82,7 @@ impl Driver {
         seed: Seed,
         endpoint: Endpoint,
         credentials: Arc<Credentials>,
-        clock: Clock,
+        clock: Tokio,
         commands: mpsc::Receiver<Command>,
         known: watch::Sender<Known>,
     ) -> Self {
@@ -346,11 +347,8 @@ impl Driver {
         let took_us = now.since_us(since);
         self.metrics.count(kind, &outcome, &service, took_us);
         tracing::trace!(?kind, took_us, attempts = service.trail.attempts, coordinator = ?service.coordinator, is_done = outcome.is_ok(), "a request ended");
-        let took = Duration::from_micros(took_us);
-        let Service { change, transaction, is_forgotten, .. } = service;
-        let outcome = outcome.map(|answer| Answered { answer, service, took });
         // An error means that the caller no longer waits.
-        let _ = reply.send(Ended { outcome, change, transaction, is_forgotten });
+        let _ = reply.send(Ended::new(outcome, service, Duration::from_micros(took_us)));
     }
 
     /// Closes all connections, and waits until their nodes have been informed.

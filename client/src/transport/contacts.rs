@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::LinkEvent;
+use crate::transport::connection::LinkEvent;
 
 /// Pause between two lookups of the contact points, while no node is connected.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);

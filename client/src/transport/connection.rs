@@ -20,7 +20,7 @@ use quoit_session::{LinkFailure, LinkId};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use crate::credentials::Credentials;
+use crate::transport::credentials::Credentials;
 
 /// Beginning of the reason why a node cannot be reached, if the node refuses the certificate of this client.
 pub const CERTIFICATE_REFUSED: &str = "the node does not accept this client: ";
@@ -42,7 +42,7 @@ const OTHER_ISSUER: [&str; 2] = ["UnknownIssuer", "BadSignature"];
 /// Initial size of the buffer for outgoing frames.
 const QUEUE_BYTES_START: usize = 16 << 10;
 
-/// One of the connections of a [link](crate::link).
+/// One of the connections of a [link](crate::transport::link).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConnectionId {
     pub(crate) link: LinkId,
@@ -442,7 +442,7 @@ mod tests {
     use quinn::congestion::{Controller, ControllerFactory};
 
     use super::*;
-    use crate::loopback;
+    use crate::transport::loopback;
 
     /// A congestion window that the test sets, in bytes.
     #[derive(Clone)]

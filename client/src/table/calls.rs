@@ -1,18 +1,18 @@
 //! [`Calls`]: edits for servers whose own clients repeat requests. `quoit-session` has the rule; this module does its I/O.
 
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt};
 use quoit_protocol::{FailureCode, Key, edit};
 use quoit_ring::{HybridTime, NodeId, WallTime};
 use quoit_session::Service;
 use quoit_session::calls::{CallAttempt, CallEnd, CallStep, CallTable};
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
-use crate::edit::{AnsweredEdit, FailedEdit};
+use crate::runtime::Runtime;
+use crate::table::edit::{AnsweredEdit, FailedEdit};
 use crate::{Edit, EditError, Edited, Table, WriteError};
 
 /// How often an attempt begins its edit again because the key's list of changes is too short for it.
@@ -38,7 +38,7 @@ type Remembered = (edit::Edited, Option<NodeId>);
 type Outcome = Result<AnsweredEdit, FailedEdit>;
 
 /// An edit on its way. If its caller stops waiting, a task takes over, so that later attempts get its answer.
-struct Running(Option<Pin<Box<dyn Future<Output = Outcome> + Send>>>);
+struct Running<'a>(&'a dyn Runtime, Option<BoxFuture<'static, Outcome>>);
 
 impl Calls {
     /// Like [`Table::edit`], as one attempt of a call. `now` reads the corrected clock of a node.
@@ -56,7 +56,9 @@ impl Calls {
         attempt: CallAttempt,
         now: impl Fn() -> WallTime,
     ) -> Result<Edited, EditError> {
-        let (began, timeout) = (Instant::now(), table.profile.timeout_or_default());
+        let runtime = &*table.driver.runtime;
+        let began = runtime.now();
+        let timeout = table.profile.timeout_or_default();
         let mut beginnings = 0;
         loop {
             // Created before the question, so that no end in between is missed. Each edit ends by its own deadline.
@@ -73,15 +75,18 @@ impl Calls {
                     continue;
                 }
             };
-            let table = table.clone().with_timeout(timeout.saturating_sub(began.elapsed()));
+            let table = table.clone().with_timeout(timeout.saturating_sub(runtime.since(began)));
             let sent = table.send_edit(key.clone(), edit, Some(chosen));
             let shared = Arc::clone(&self.0);
-            let mut running = Running(Some(Box::pin(async move {
-                let outcome = sent.await;
-                shared.table().end(attempt, end_of(&outcome));
-                shared.ended.notify_waiters();
-                outcome
-            })));
+            let mut running = Running(
+                runtime,
+                Some(Box::pin(async move {
+                    let outcome = sent.await;
+                    shared.table().end(attempt, end_of(&outcome));
+                    shared.ended.notify_waiters();
+                    outcome
+                })),
+            );
             beginnings += 1;
             match running.outcome().await {
                 Ok(answered) => return answered.into_result(),
@@ -104,18 +109,18 @@ impl Shared {
     }
 }
 
-impl Running {
+impl Running<'_> {
     async fn outcome(&mut self) -> Outcome {
-        let outcome = self.0.as_mut().expect("the outcome is taken once").await;
-        self.0 = None;
+        let outcome = self.1.as_mut().expect("the outcome is taken once").await;
+        self.1 = None;
         outcome
     }
 }
 
-impl Drop for Running {
+impl Drop for Running<'_> {
     fn drop(&mut self) {
-        if let (Some(edit), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
-            runtime.spawn(edit);
+        if let Some(edit) = self.1.take() {
+            self.0.spawn(edit.map(drop).boxed());
         }
     }
 }

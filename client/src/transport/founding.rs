@@ -15,9 +15,10 @@ use quoit_protocol::{
 use quoit_ring::ClusterId;
 use quoit_session::{LinkFailure, LinkId};
 
-use crate::connection::{ConnectionId, Target, close, lost, open};
-use crate::credentials::Credentials;
-use crate::{ConnectError, tls};
+use crate::ConnectError;
+use crate::transport::connection::{ConnectionId, Target, close, lost, open};
+use crate::transport::credentials::Credentials;
+use crate::transport::tls;
 
 /// Deadline of one exchange, with its handshake.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);

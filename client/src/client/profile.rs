@@ -7,7 +7,7 @@ use quoit_ring::Level;
 use quoit_session::{Retry, Throttling};
 
 use crate::Session;
-use crate::quota::Admission;
+use crate::tables::quota::Admission;
 
 /// Default timeout of requests.
 const TIMEOUT: Duration = Duration::from_secs(5);

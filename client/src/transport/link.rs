@@ -15,7 +15,7 @@ use quoit_protocol::{ClientRequest, ClientResponse, Head, Hello, Welcome};
 use quoit_ring::{ClusterId, ClusterRecord, NodeId, ShardCount};
 use quoit_session::{Instant, LinkId};
 
-use crate::connection::{ConnectionId, Outgoing};
+use crate::transport::connection::{ConnectionId, Outgoing};
 
 /// The index of the shard that the main connection reaches.
 pub(crate) const MAIN: usize = 0;

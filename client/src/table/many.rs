@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::table::BegunGet;
-use crate::write::BegunWrite;
+use crate::table::write::BegunWrite;
 use crate::{Context, IntoKey, ReadError, Reading, Table, WriteError, Written};
 
 /// Maximum number of requests in flight per call.

@@ -15,8 +15,8 @@ use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ClusterRecord, Code, ConflictPolicy, HybridTime, Level, TableOptions};
 use quoit_session::{OperationError, Request, Trail, own_refusal};
 
-use crate::change::ChangeFailure;
 use crate::client::DriverHandle;
+use crate::table::change::ChangeFailure;
 use crate::{
     Client, Pages, Profile, ReadError, ScanRange, Service, Table, TableChangeError, Throttling,
     WriteError,
@@ -137,7 +137,8 @@ impl Client {
             profile: self.driver.profile.clone().throttling(Throttling::Exempt),
         };
         let limits = self.limits();
-        Coder::new(Arc::new(connection), move |table| Tuning::of(table, &limits), counts)
+        let runtime = Arc::clone(&self.driver.runtime);
+        Coder::new(Arc::new(connection), move |table| runtime.tuning(table, &limits), counts)
     }
 
     /// Drops this table, and never a later one with its name. For the workers of nodes.
@@ -206,14 +207,19 @@ impl Table {
         Arc::new(Connection { driver: Arc::clone(&self.driver), profile: self.profile.clone() })
     }
 
+    /// The sizes and periods of this table's protocols.
+    #[doc(hidden)]
+    pub fn tuning(&self) -> Tuning {
+        self.driver.runtime.tuning(&self.definition, &Client::of_table(self).limits())
+    }
+
     pub(crate) fn directory(&self) -> Directory {
         let (id, record) = (self.definition.id, self.driver.record());
         let mut views = self.driver.views.lock().unwrap_or_else(PoisonError::into_inner);
         if !views.contains_key(&id) {
             views.retain(|table, _| record.table_by_id(*table).is_some());
         }
-        let tuning = Tuning::of(&self.definition, &Client::of_table(self).limits());
-        Directory::new(self.cluster(), id, tuning, views.entry(id).or_default().clone())
+        Directory::new(self.cluster(), id, self.tuning(), views.entry(id).or_default().clone())
     }
 
     /// Changes a key of an ordered table.
@@ -224,10 +230,10 @@ impl Table {
         action: KeyAction,
         repeats: Option<ChangeId>,
     ) -> Result<(Box<Changed>, Service), ChangeFailure> {
-        let began = tokio::time::Instant::now();
+        let began = self.driver.runtime.now();
         match self.directory().change(key, condition, action, repeats).await {
             Ok(Answered { answer, service }) => {
-                Ok((answer, Service::new(service, Level::Quorum, began.elapsed())))
+                Ok((answer, Service::new(service, Level::Quorum, self.driver.runtime.since(began))))
             }
             Err(error) => {
                 let id = if let Error::Unknown { change, .. } = error { change } else { None };
@@ -329,17 +335,22 @@ impl Cluster for Connection {
     }
 
     fn sleep(&self, ms: u64) -> BoxFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(Duration::from_millis(ms)))
+        self.driver.runtime.sleep(Duration::from_millis(ms))
     }
 
     fn elapsed_ms(&self) -> u64 {
-        self.driver.clock.now().0 / 1_000
+        self.driver.runtime.now().0 / 1_000
     }
 
     fn random(&self) -> u128 {
-        let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes)
-            .expect("the system has given random numbers when this client connected");
-        u128::from_le_bytes(bytes)
+        self.driver.runtime.random()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.driver.runtime.spawn(task);
+    }
+
+    fn compute(&self, work: Box<dyn FnOnce() + Send>) {
+        self.driver.runtime.compute(work);
     }
 }

@@ -17,7 +17,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{CipherSuite, RootCertStore};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::credentials::Names;
+use crate::transport::credentials::Names;
 use crate::{ConnectError, Identity};
 
 /// Interval of keep-alive packets on an idle connection.
@@ -172,7 +172,7 @@ fn provider() -> CryptoProvider {
 mod tests {
     use quoit_quic::LOOPBACK_PACKET_BYTES_MAX;
 
-    use crate::loopback;
+    use crate::transport::loopback;
 
     #[tokio::test]
     async fn both_sides_of_a_connection_on_loopback_send_large_packets_from_the_start() {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quoit_ring::{ClusterRecord, Companion, NodeId, Placement, Table, TableId, VnodeIndex};
-use tokio::time::{Instant, timeout_at};
 
+use crate::runtime::unless;
 use crate::{Client, NodeStatus, StatusError};
 
 /// Upper limit of the time that a caller may allow. A greater one could overflow the deadline.
@@ -75,13 +75,16 @@ impl Client {
     /// # Errors
     /// The client has no role for the whole cluster.
     pub async fn table_sizes(&self, patience: Duration) -> Result<TableSizes, StatusError> {
-        let (record, deadline) = (self.record(), Instant::now() + patience.min(PATIENCE_MAX));
+        let record = self.record();
+        let mut deadline = self.runtime().sleep(patience.min(PATIENCE_MAX));
         let mut missing: Vec<NodeId> = record.members.iter().map(|member| member.id).collect();
         let ask = |&node| async move { (node, self.status(node).await) };
         let mut asked: FuturesUnordered<_> = missing.iter().map(ask).collect();
         let mut answers = BTreeMap::new();
         while !missing.iter().all(|node| is_down(*node, &answers)) {
-            let Ok(Some((node, answer))) = timeout_at(deadline, asked.next()).await else { break };
+            let Some(Some((node, answer))) = unless(&mut deadline, asked.next()).await else {
+                break;
+            };
             missing.retain(|other| *other != node);
             match answer {
                 Ok(status) => drop(answers.insert(node, status)),

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quoit_revocation::RevokedSerials;
 
-use crate::tls::ClientTls;
+use crate::transport::tls::ClientTls;
 use crate::{ConnectError, Identity, with_sources};
 
 /// The files that credentials are read from; `None` for credentials that were passed as text.

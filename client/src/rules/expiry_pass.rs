@@ -18,6 +18,7 @@ use quoit_protocol::schema::ItemRules;
 use quoit_ring::{Level, TableId, TableSchema, VnodeIndex};
 
 use crate::rules::Followers;
+use crate::runtime::Backoff;
 use crate::{
     Client, Edit, EditError, Key, Profile, ReadError, Table, TableChangeError, TableError,
     Throttling,
@@ -28,10 +29,8 @@ const EDITS_IN_FLIGHT: usize = 16;
 
 /// How long the members may take to say that they follow the schema.
 const MEMBERS_PATIENCE: Duration = Duration::from_secs(1);
-/// Pauses before [`Client::settle_expiry`] tries the virtual nodes again that have failed, in milliseconds.
-const RETRY_PAUSES_MS: [u64; 4] = [100, 1_000, 5_000, 15_000];
-/// How often the end of a pass is proposed while other changes of the schema come first.
-const END_TRIES_MAX: u32 = 8;
+/// How often [`Client::settle_expiry`] tries the virtual nodes again that have failed. The pauses take about 20 s.
+const RETRIES_MAX: usize = 5;
 
 /// Why [`Client::settle_expiry`] has not ended the pass. Call it again later.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -91,17 +90,15 @@ impl Client {
         let Some(mut pass) = pass.filter(|pass| pass.schema.is_expiry_pending) else {
             return Ok(0);
         };
-        let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
+        let mut pauses = Backoff::new(600, 10_000).take(RETRIES_MAX);
         loop {
-            match (pass.advance(&mut on_progress).await, pauses_ms.next()) {
+            match (pass.advance(&mut on_progress).await, pauses.next()) {
                 // The nodes read the remaining replicas when they can.
                 (Err(_), _) if !pass.schema.is_expiry_pending => return Ok(pass.corrected),
                 (
                     Err(error @ (SettleExpiryError::Read(_) | SettleExpiryError::Edit(_))),
-                    Some(pause_ms),
-                ) if error.class().is_transient() => {
-                    tokio::time::sleep(Duration::from_millis(pause_ms)).await
-                }
+                    Some(pause),
+                ) if error.class().is_transient() => self.runtime().sleep(pause).await,
                 (outcome, _) => return outcome.map(|()| pass.corrected),
             }
         }
@@ -123,21 +120,16 @@ impl Client {
         passed: &TableSchema,
         has_read_all_replicas: bool,
     ) -> Result<(), SettleExpiryError> {
-        for _ in 0..END_TRIES_MAX {
-            let record = self.record();
+        let ended = self.change_schema(|record| {
             let held = record.table_by_id(table).and_then(|table| table.schema.as_deref());
-            let Some(held) = held.filter(|held| held.has_expiry_of(passed)) else { break };
+            let held = held
+                .filter(|it| it.has_expiry_of(passed))
+                .ok_or(TableChangeError::SchemaChanged)?;
             let mut schema = held.clone();
             schema.end_expiry_pass(has_read_all_replicas);
-            if schema == *held {
-                return Ok(());
-            }
-            match self.set_schema(table, schema).await {
-                Err(TableChangeError::SchemaChanged) => self.refresh_record().await?,
-                ended => return Ok(ended.map(drop)?),
-            };
-        }
-        Err(TableChangeError::SchemaChanged.into())
+            Ok((schema != *held).then(|| (table, schema, Vec::new())))
+        });
+        ended.await.map(drop)
     }
 }
 

@@ -13,8 +13,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::Identity;
-use crate::credentials::Names;
-use crate::tls::{self, ClientTls};
+use crate::transport::credentials::Names;
+use crate::transport::tls::{self, ClientTls};
 
 /// Both ends of a connection.
 pub(crate) struct Pair {

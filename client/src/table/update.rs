@@ -1,21 +1,18 @@
 //! Updates: read, change and write a key, and repeat that while others write the key at the same time.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_ring::ConflictPolicy;
 
-use crate::change::ChangeFailure;
+use crate::runtime::Backoff;
+use crate::table::change::ChangeFailure;
 use crate::{Context, IntoKey, ReadError, Reading, Table, Value, WriteError, Written};
 
 /// Maximum number of rounds of an update.
 const ROUNDS_MAX: u32 = 16;
-/// First and greatest upper limit of the pauses between rounds. The limit doubles with each round, and each pause
-/// is a random time below it, so that writers who have collided do not collide again.
-const PAUSE_MS_FIRST: u64 = 1;
-const PAUSE_MS_MAX: u64 = 64;
+/// The upper limits of the pauses between rounds.
+const PAUSES: Backoff = Backoff::new(1, 64);
 
 /// The change that an update makes.
 ///
@@ -112,14 +109,6 @@ impl UpdateError {
     }
 }
 
-/// A random pause after the given number of rounds.
-pub(crate) fn pause(rounds: u32, ms_max: u64) -> Duration {
-    let most_ms = (PAUSE_MS_FIRST << (rounds - 1).min(16)).min(ms_max);
-    // If the operating system returns no random numbers, writers may collide again. That does no other harm.
-    let lot = getrandom::u64().unwrap_or(0);
-    Duration::from_micros(lot % (most_ms * 1_000 + 1))
-}
-
 impl Table {
     /// Reads a key, calls `change` with its siblings, and writes the result in their place. If another client has
     /// written the key in the meantime, the update starts again, so `change` may be called more than once.
@@ -157,6 +146,7 @@ impl Table {
             return Err(UpdateError::Latest { table: self.name().to_owned() });
         }
         let key = key.into_key();
+        let mut pauses = PAUSES;
         for rounds in 1..=ROUNDS_MAX {
             let Reading { mut siblings, context, .. } =
                 self.get_key(key.clone()).await.map_err(UpdateError::Read)?;
@@ -170,7 +160,7 @@ impl Table {
             if let Some(written) = written.map_err(UpdateError::Write)? {
                 return Ok(Updated { written: Some(written), rounds });
             }
-            tokio::time::sleep(pause(rounds, PAUSE_MS_MAX)).await;
+            pauses.give_way(&*self.driver.runtime).await;
         }
         let rounds = ROUNDS_MAX;
         Err(if self.is_register() {
@@ -200,20 +190,5 @@ impl Table {
         let written = self.write(key, value, &context).await?;
         // If the write has no siblings, its context is a new one, which covers it. Otherwise it is the old context.
         Ok((written.context != context).then_some(written))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pauses_grow_to_a_bound() {
-        for rounds in 1..=ROUNDS_MAX {
-            let most_ms = PAUSE_MS_MAX.min(1 << (rounds - 1));
-            for _ in 0..50 {
-                assert!(pause(rounds, PAUSE_MS_MAX) <= Duration::from_millis(most_ms), "{rounds}");
-            }
-        }
     }
 }

@@ -5,11 +5,18 @@ use std::sync::Arc;
 use quoit_protocol::TableChange;
 use quoit_ring::{ClusterRecord, ConflictPolicy, TableId, TableOptions, TableSchema};
 
+use crate::runtime::Backoff;
 use crate::tracking::TrackingChange;
 use crate::{Client, Table, TableChangeError};
 
 /// N of a table with a schema, if the cluster has as many members.
 const REPLICATION: usize = 3;
+
+/// How often a change is computed again because other changes of the same schema came first.
+const CHANGE_TRIES_MAX: usize = 8;
+
+/// The arguments of [`Client::set_schema_and_tracking`].
+type SchemaChange = (TableId, TableSchema, Vec<TrackingChange>);
 
 impl Client {
     /// Creates a `register` table whose values are items with the key attributes of `schema`. The DynamoDB endpoint shows
@@ -88,7 +95,7 @@ impl Client {
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (name, since) = (TableSchema::table_name(&schema.full_name), self.record().epoch);
         schema.check(&name).map_err(TableChangeError::Schema)?;
-        schema.changed_by = random_id();
+        schema.changed_by = self.runtime().new_id();
         let schema = Box::new(schema);
         let change = TableChange::SetSchema { name: name.clone(), table, schema, tracking, since };
         let record = self.change_tables(&name, change).await?;
@@ -97,6 +104,28 @@ impl Client {
             self.outlast_earlier_rules(&record, table).await?;
         }
         Ok(record)
+    }
+
+    /// Changes a schema although others change it too. `change` computes the change from a record, or says that none is needed. It
+    /// is called again whenever another change has come first.
+    #[doc(hidden)]
+    pub async fn change_schema<E: From<TableChangeError>>(
+        &self,
+        mut change: impl FnMut(&Arc<ClusterRecord>) -> Result<Option<SchemaChange>, E>,
+    ) -> Result<Arc<ClusterRecord>, E> {
+        for pause in Backoff::new(5, 200).take(CHANGE_TRIES_MAX) {
+            let record = self.record();
+            let Some((table, schema, tracking)) = change(&record)? else { return Ok(record) };
+            match self.set_schema_and_tracking(table, schema, tracking).await {
+                Err(TableChangeError::SchemaChanged) => {}
+                outcome => return Ok(outcome?),
+            }
+            // The node that is asked may not have heard of the other change yet.
+            if !self.refresh_record().await.is_ok_and(|it| it.epoch > record.epoch) {
+                self.runtime().sleep(pause).await;
+            }
+        }
+        Err(TableChangeError::SchemaChanged.into())
     }
 
     /// N and the numbers of the datacenters, as the nodes want them.
@@ -124,7 +153,7 @@ impl Client {
         schema.check(&name).map_err(TableChangeError::Schema)?;
         options.check(&name, record.members.len()).map_err(TableChangeError::Options)?;
         if schema.created_by == (0, 0) {
-            schema.created_by = random_id();
+            schema.created_by = self.runtime().new_id();
         }
         let (schema, since) = (Box::new(schema), record.epoch);
         let change = TableChange::CreateWithSchema {
@@ -153,9 +182,4 @@ impl Table {
     pub fn schema(&self) -> Option<&TableSchema> {
         self.definition.schema.as_deref()
     }
-}
-
-fn random_id() -> (u64, u64) {
-    let draw = || getrandom::u64().expect("the client has drawn its seed from the same source");
-    (draw(), draw())
 }

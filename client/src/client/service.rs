@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quoit_protocol::{Stage, TraceId};
+use quoit_protocol::Stage;
 use quoit_ring::{Level, NodeId};
 use quoit_session::{Service as Served, Trail};
 
@@ -30,15 +30,6 @@ pub struct Service {
     /// Where the nodes spent the time, ascending by start. Empty unless the profile asks for a trace
     /// ([`Profile::trace`](crate::Profile::trace)).
     pub stages: Vec<Stage>,
-}
-
-/// Creates a random trace id.
-pub fn new_trace_id() -> TraceId {
-    let mut bytes = [0; 16];
-    // If the operating system returns no random numbers, ids repeat. Only traces would then be hard to tell apart.
-    let _ = getrandom::fill(&mut bytes);
-    let number = u128::from_be_bytes(bytes).max(1);
-    TraceId((number >> 64) as u64, number as u64)
 }
 
 impl Service {

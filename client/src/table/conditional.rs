@@ -164,11 +164,14 @@ impl Table {
             ConditionError::NotPromised { table: self.name().to_owned(), why: why.to_string() }
         })?;
         let table = self.clone().with_read_level(read).with_write_level(write);
+        let trace_ms = self.driver.runtime.trace_ms();
         let before = table.get(key.clone()).await.map_err(ConditionError::Read)?;
         // An empty context proves nothing by itself: the key may have been written and deleted since, and the
         // traces garbage-collected. It must be recent enough to exclude that.
         let is_certain = given.is_none_or(|given| {
-            !given.is_none() || given.made_at.is_none() || is_traced(given, &before.context)
+            !given.is_none()
+                || given.made_at.is_none()
+                || is_traced(given, &before.context, trace_ms)
         });
         if !is_certain || !condition.is_met(state(&before)) {
             return Err(ConditionError::NotMet(Box::new(before)));
@@ -184,7 +187,7 @@ impl Table {
         // If datacenters have begun to count separately since the levels were chosen, a local level may have asked
         // other replicas than those of another writer.
         let are_levels_valid = self.driver.record().is_separate() == record.is_separate();
-        if is_alone && are_levels_valid && is_traced(&before.context, &after.context) {
+        if is_alone && are_levels_valid && is_traced(&before.context, &after.context, trace_ms) {
             Ok(written)
         } else {
             Err(ConditionError::Contended(Box::new(after)))
@@ -194,10 +197,11 @@ impl Table {
 
 /// Whether the later reading would have seen every write since the earlier one, even if its value was deleted at
 /// once.
-fn is_traced(earlier: &Context, later: &Context) -> bool {
-    earlier.made_at.zip(later.made_at).is_some_and(|(earlier, later)| {
-        condition::is_traced(earlier, later, condition::TRACE_MS_MIN)
-    })
+fn is_traced(earlier: &Context, later: &Context, trace_ms: u64) -> bool {
+    earlier
+        .made_at
+        .zip(later.made_at)
+        .is_some_and(|(earlier, later)| condition::is_traced(earlier, later, trace_ms))
 }
 
 /// The part of a reading that conditions depend on.
