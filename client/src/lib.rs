@@ -107,7 +107,7 @@ pub use quoit_items as items;
 pub use quoit_protocol::{Cause, Class};
 #[doc(hidden)]
 pub use quoit_quic::{NameResolver, ResolveError};
-pub use quoit_ring::{Address, ParseAddressError};
+pub use quoit_ring::{Address, ParseAddressError, TableKind};
 pub use rules::expiry_pass::SettleExpiryError;
 pub use table::calls::Calls;
 pub use table::change::Changed;
@@ -121,6 +121,7 @@ pub use table::session::Session;
 pub use table::typed::{Format, Sibling, TypedError, TypedReading, TypedTable};
 pub use table::update::{Change, UpdateError, Updated};
 pub use table::{Dot, Reading, Table, Value, Written};
+pub use tables::creation::{NewKind, NewTable};
 pub use tables::sizes::{TableSize, TableSizes, TrackingSize};
 #[doc(hidden)]
 pub use transport::connection::CERTIFICATE_REFUSED;

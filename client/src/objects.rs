@@ -42,6 +42,7 @@ pub use quoit_objects::{
 #[doc(hidden)]
 pub use quoit_objects::{Cluster, Coder, Directory, Frozen, Tuning, Worker, decoding};
 use quoit_protocol::TableChange;
+use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, TableOptions};
 pub use quoit_ring::{Code, CodeError};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -49,6 +50,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub use self::error::{BucketError, PutError};
 pub use self::writer::{Digest, Staged, Writer};
 use crate::{Client, Table, TableChangeError};
+use crate::{NewKind, NewTable};
 
 /// The setting of a bucket whose deletion an administrator has begun. Any client that may write could close the bucket, so only this
 /// setting lets others complete the deletion.
@@ -107,9 +109,10 @@ impl Client {
                 .unwrap_or(u8::MAX)
                 .min(options.code.map_or(3, Code::replication));
             let replication = options.replication.or(present).unwrap_or(fitting);
+            let kind = NewKind::Bucket { grace_ms, code: options.code };
             let table =
-                (TableOptions { replication, ..TableOptions::default() }, &options.datacenters[..]);
-            self.create_ordered(name, table, Vec::new(), (Some(grace_ms), options.code)).await?;
+                NewTable::new(name, kind, TableOptions { replication, ..TableOptions::default() });
+            self.create(table.in_datacenters(options.datacenters.clone())).await?;
             self.bucket(name).await
         };
         let bucket = create().await?;
@@ -135,7 +138,7 @@ impl TryFrom<Table> for Bucket {
 
     /// The bucket keeps the timeout and the trace of the handle.
     fn try_from(table: Table) -> Result<Self, BucketError> {
-        match table.definition.is_bucket() {
+        match table.definition.kind() == TableKind::Bucket {
             true => Ok(Self {
                 objects: Objects::new(table.directory(), table.definition.code()),
                 table,
@@ -173,7 +176,7 @@ impl Bucket {
 
     /// The text of a setting, when this handle was created.
     pub fn setting(&self, name: &str) -> Option<&str> {
-        self.definition().bucket.as_ref()?.settings.get(name).map(String::as_str)
+        self.definition().setting(name)
     }
 
     /// Writes the bytes of `body` as an object.

@@ -7,6 +7,7 @@ mod scan;
 use bytes::Bytes;
 use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, FailureCode, Key};
+use quoit_ring::TableKind;
 use quoit_ring::VnodeIndex;
 use quoit_session::{Answer, Trail};
 
@@ -121,12 +122,14 @@ impl Pages {
     }
 
     pub(crate) fn ordered(table: Table, range: ScanRange) -> Self {
-        let state = match (table.keeps_directory(), table.definition.is_bucket()) {
-            (true, _) => State::Ordered(OrderedScan::new(range)),
-            (false, true) => {
+        let state = match table.definition.kind() {
+            TableKind::Ordered => State::Ordered(OrderedScan::new(range)),
+            TableKind::Bucket => {
                 State::Invalid(format!("{} is a bucket: list its objects instead", table.name()))
             }
-            (false, false) => State::Invalid(table.not_ordered()),
+            TableKind::Plain | TableKind::Items | TableKind::Volumes | TableKind::Hidden { .. } => {
+                State::Invalid(table.not_ordered())
+            }
         };
         Self::new(table, state)
     }

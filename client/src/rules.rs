@@ -136,8 +136,8 @@ struct BoundCluster {
 }
 
 impl BoundCluster {
-    fn setting_in<'a>(&self, table: Option<&'a quoit_ring::Table>) -> Option<&'a String> {
-        table?.bucket.as_ref()?.settings.get(self.setting)
+    fn setting_in<'a>(&self, table: Option<&'a quoit_ring::Table>) -> Option<&'a str> {
+        table?.setting(self.setting)
     }
 }
 

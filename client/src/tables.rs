@@ -1,5 +1,6 @@
 //! Functions of [`Client`] that create, alter and drop tables.
 
+pub(crate) mod creation;
 pub(crate) mod quota;
 mod schema;
 pub(crate) mod sizes;
@@ -11,6 +12,7 @@ use quoit_ring::{ClusterRecord, NodeId, TableAlteration, TableOptions};
 
 use crate::rules::Followers;
 use crate::{Client, TableChangeError};
+use crate::{NewKind, NewTable};
 
 impl Client {
     /// Creates a table. If a table with this name and these options exists, nothing changes.
@@ -37,9 +39,7 @@ impl Client {
         name: &str,
         options: TableOptions,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let members = self.record().members.len();
-        options.check(name, members).map_err(TableChangeError::Options)?;
-        self.change_tables(name, TableChange::Create { name: name.to_owned(), options }).await
+        self.create(NewTable::new(name, NewKind::Plain, options)).await
     }
 
     /// Creates a table with a number of replicas for each datacenter, which replaces
@@ -67,27 +67,8 @@ impl Client {
         options: TableOptions,
         replicas: impl IntoIterator<Item = (Name, u8)>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let record = self.record();
-        let numbers = replicas.into_iter().map(|(datacenter, number)| (datacenter.into(), number));
-        let datacenters: Vec<(String, u8)> = numbers.collect();
-        // Datacenters may have been added or removed since the table was created. So the nodes compare the numbers of a
-        // table that exists.
-        let replication = match record.table(name) {
-            Some(table) if record.is_separate() || table.has_replicas(&datacenters) => {
-                table.replicas_max()
-            }
-            _ => {
-                let checked = record.check_datacenters(&datacenters);
-                checked.map_err(TableChangeError::Datacenters)?.0
-            }
-        };
-        let options = TableOptions { replication, ..options };
-        if record.datacenters().len() == 1 && !record.is_separate() {
-            return self.create_table(name, options).await;
-        }
-        options.check(name, record.members.len()).map_err(TableChangeError::Options)?;
-        let change = TableChange::CreatePlaced { name: name.to_owned(), options, datacenters };
-        self.change_tables(name, change).await
+        let table = NewTable::new(name, NewKind::Plain, options);
+        self.create(table.in_datacenters(self.named_numbers(replicas)?)).await
     }
 
     /// Deletes a table and all its data for good.

@@ -14,6 +14,7 @@ use quoit_ring::{ClusterRecord, TableOptions};
 
 pub use self::waiting::{Awaited, SweepProgress, WaitError};
 use crate::{Client, TableChangeError};
+use crate::{NewKind, NewTable};
 
 impl Client {
     /// Like [`Client::create_table`], for a table whose feed and indexes are [active](Phase::Active) from the start.
@@ -26,7 +27,7 @@ impl Client {
         options: TableOptions,
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        self.create_tracked(name, options, Vec::new(), tracking.into_iter().collect()).await
+        self.create(NewTable::new(name, NewKind::Plain, options).tracked(tracking)).await
     }
 
     /// Like [`Client::create_tracked_table`], with a number of replicas for each datacenter, as in
@@ -38,22 +39,8 @@ impl Client {
         datacenters: &[(String, u8)],
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (replication, datacenters) = self.placed(datacenters)?;
-        let options = TableOptions { replication, ..options };
-        self.create_tracked(name, options, datacenters, tracking.into_iter().collect()).await
-    }
-
-    async fn create_tracked(
-        &self,
-        name: &str,
-        options: TableOptions,
-        datacenters: Vec<(String, u8)>,
-        tracking: Vec<TrackingChange>,
-    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
-        let change =
-            TableChange::CreateTracked { name: name.to_owned(), options, datacenters, tracking };
-        self.change_tables(name, change).await
+        let table = NewTable::new(name, NewKind::Plain, options).tracked(tracking);
+        self.create(table.in_datacenters(self.named_numbers(datacenters.to_vec())?)).await
     }
 
     /// Turns the feed of a table on or off, and creates or drops its indexes. All changes take effect, or none. A new feed or index

@@ -37,6 +37,7 @@ use quoit_cli::{
 };
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, HybridTime, Key, Throttling, with_sources};
+use quoit_ring::TableKind;
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
@@ -369,7 +370,7 @@ async fn open_targets(
             .into
             .as_deref()
             .unwrap_or(was.schema.as_ref().map_or(&was.name, |it| &it.full_name));
-        if was.has_volumes {
+        if was.kind() == TableKind::Volumes {
             let Ok(images) = volumes::images(contents, was, name).await else {
                 report.unpublished.push(format!("no volume of {name} is restored, because their catalog is damaged in every folder"));
                 continue;

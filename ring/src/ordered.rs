@@ -129,7 +129,7 @@ impl Table {
     /// Whether the table's keys name data in a companion, as manifests and cuts do. Only their protocol may write such keys, and a
     /// snapshot holds them.
     pub fn names_data(&self) -> bool {
-        self.is_bucket() || self.has_volumes
+        self.facts().data.is_some()
     }
 
     /// Whether clients run a protocol for the table, in which nodes take part with a worker.

@@ -357,6 +357,7 @@ impl Table {
 }
 
 mod encoding;
+pub(crate) mod kind;
 mod schema;
 
 #[cfg(test)]

@@ -11,27 +11,6 @@ use serde_json::{Map, Value, json};
 
 use crate::notation::{Notation, Unfit};
 
-/// Creates a table without a schema. `datacenters` and `tracking` may be empty; the request is then one that older nodes know.
-///
-/// # Errors
-/// See [`TableChangeError`].
-pub async fn create_plain_table(
-    client: &Client,
-    name: &str,
-    options: TableOptions,
-    datacenters: Vec<(String, u8)>,
-    tracking: Vec<TrackingChange>,
-) -> Result<Arc<ClusterRecord>, TableChangeError> {
-    match (datacenters.is_empty(), tracking.is_empty()) {
-        (true, true) => client.create_table(name, options).await,
-        (false, true) => client.create_table_in_datacenters(name, options, datacenters).await,
-        (true, false) => client.create_tracked_table(name, options, tracking).await,
-        (false, false) => {
-            client.create_tracked_table_in_datacenters(name, options, &datacenters, tracking).await
-        }
-    }
-}
-
 /// The feed of a table as JSON; `None` if the table has none, or if it has ended.
 pub fn feed_json(table: &Table) -> Option<Value> {
     let (feed, lanes) = (table.feed()?, table.tracking.as_ref()?.lanes.get());

@@ -47,7 +47,7 @@ pub use advice::{advise_for, certificate_advice};
 pub use durability::{
     Assumptions, Durability, Exposure, LEFT_OUT, RateSource, RiskChanges, nines_text,
 };
-pub use feeds::{create_plain_table, event_kind_text, feed_json};
+pub use feeds::{event_kind_text, feed_json};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};
 pub use indexes::{
     WrittenIndex, WrittenQuery, field_text, index_json, index_row_json, parse_field_type,
@@ -65,7 +65,8 @@ pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};
 pub use problem::Problem;
 pub use quotas::{quota_json, quota_text};
 pub use schemas::{
-    NewItemTable, keys_text, parse_key_attribute, schema_json, set_expiry_attribute, stored_name,
+    create_table, keys_text, new_schema, parse_key_attribute, schema_json, set_expiry_attribute,
+    stored_name,
 };
 pub use shares::{Share, share_json, shares};
 pub use shortage::{Shortage, parts_by_hold, shortages, shortages_of_parts, tables_at_risk};

@@ -8,6 +8,7 @@ use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys,
     TableChangeError, TableOptions, TableSchema,
 };
+use quoit_client::{NewKind, NewTable};
 use quoit_ring::Table;
 use serde_json::{Value, json};
 
@@ -64,81 +65,69 @@ pub fn schema_json(table: &Table) -> Option<Value> {
     Some(with_keys(object, &schema.keys))
 }
 
-/// A table with a schema that is to be created.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewItemTable {
-    /// The schema, with the name of the table.
-    pub schema: TableSchema,
-    /// N; `None` for the default, or if `datacenters` has numbers.
-    pub replication: Option<u8>,
-    /// The number of replicas in each datacenter; empty if all have the same.
-    pub datacenters: Vec<(String, u8)>,
-    /// The feed and the indexes.
-    pub tracking: Vec<TrackingChange>,
-}
-
-impl NewItemTable {
-    /// A table with the default number of replicas, and without indexes and settings.
-    pub fn new(full_name: &str, keys: SchemaKeys, expiry_attribute: Option<String>) -> Self {
+/// The schema of a new table that is asked to have these options.
+///
+/// # Errors
+/// A table with a schema cannot have one of the options.
+pub fn new_schema(
+    full_name: &str,
+    keys: SchemaKeys,
+    expiry_attribute: Option<String>,
+    options: &TableOptions,
+) -> Result<Box<TableSchema>, Unfit> {
+    let TableOptions { replication, ttl_ms, .. } = *options;
+    let policy = ConflictPolicy::Register;
+    if ttl_ms.is_some() {
+        Err(Unfit::new(SchemaError::DefaultTtl))
+    } else if *options != (TableOptions { replication, policy, ..TableOptions::default() }) {
+        Err(Unfit::new(
+            "a table with key attributes is a register table, and always asks a majority of its replicas: leave out \
+                 the policy, the levels and sloppy",
+        ))
+    } else {
         let mut schema = TableSchema::new(full_name, keys);
         schema.expiry_attribute = expiry_attribute;
-        Self { schema, replication: None, datacenters: Vec::new(), tracking: Vec::new() }
+        Ok(Box::new(schema))
     }
+}
 
-    /// Refuses options that a table with a schema cannot have. Only the number of replicas can be chosen.
-    ///
-    /// # Errors
-    /// The reason names what to leave out.
-    pub fn check_options(options: &TableOptions) -> Result<(), Unfit> {
-        let TableOptions { replication, ttl_ms, .. } = *options;
-        let policy = ConflictPolicy::Register;
-        if ttl_ms.is_some() {
-            Err(Unfit::new(SchemaError::DefaultTtl))
-        } else if *options != (TableOptions { replication, policy, ..TableOptions::default() }) {
-            Err(Unfit::new(
-                "a table with key attributes is a register table, and always asks a majority of its replicas: leave out \
-                 the policy, the levels and sloppy",
-            ))
-        } else {
-            Ok(())
+/// Like [`Client::create`], but also a table with a schema may exist already, if it is as wanted. So a script can be run again.
+///
+/// # Errors
+/// Those of [`Client::create`].
+pub async fn create_table(
+    client: &Client,
+    new: NewTable,
+) -> Result<Arc<ClusterRecord>, TableChangeError> {
+    let created = client.create(new.clone()).await;
+    if !matches!(created, Err(TableChangeError::Exists)) {
+        return created;
+    }
+    let record = client.refresh_record().await.unwrap_or_else(|_| client.record());
+    let table = record.table(&stored_name(&new.name));
+    if table.is_some_and(|table| is_satisfied_by(&new, table)) { Ok(record) } else { created }
+}
+
+fn is_satisfied_by(new: &NewTable, table: &Table) -> bool {
+    let NewKind::Items { schema, replication } = &new.kind else { return false };
+    let Some(held) = table.schema.as_deref() else { return false };
+    let has_replicas = match &new.datacenters[..] {
+        [] => replication.is_none_or(|wanted| wanted == table.replicas_max()),
+        numbers => table.has_replicas(numbers),
+    };
+    let is_met = |change: &TrackingChange| match change {
+        TrackingChange::CreateIndex(wanted) => {
+            table.indexes().iter().any(|index| index.definition == *wanted)
         }
-    }
-
-    /// Creates the table. As for other tables, it is no error if such a table exists, or was altered since its creation.
-    ///
-    /// # Errors
-    /// [`TableChangeError::Exists`] if another kind of table has the name.
-    pub async fn create(&self, client: &Client) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let Self { schema, replication, datacenters, tracking } = self.clone();
-        let created = client
-            .create_tracked_table_with_schema(schema, replication, &datacenters, tracking)
-            .await;
-        if !matches!(created, Err(TableChangeError::Exists)) {
-            return created;
-        }
-        let record = client.refresh_record().await.unwrap_or_else(|_| client.record());
-        let table = record.table(&stored_name(&self.schema.full_name));
-        if table.is_some_and(|table| self.is_satisfied_by(table)) { Ok(record) } else { created }
-    }
-
-    fn is_satisfied_by(&self, table: &Table) -> bool {
-        let Some(held) = table.schema.as_deref() else { return false };
-        let has_replicas = self.replication.is_none_or(|wanted| wanted == table.replicas_max())
-            && (self.datacenters.is_empty() || table.has_replicas(&self.datacenters));
-        let is_met = |change: &TrackingChange| match change {
-            TrackingChange::CreateIndex(wanted) => {
-                table.indexes().iter().any(|index| index.definition == *wanted)
-            }
-            TrackingChange::EnableFeed(_) => table.feed().is_some_and(|feed| feed.last.is_none()),
-            TrackingChange::DisableFeed
-            | TrackingChange::DropIndex(_)
-            | TrackingChange::DiscardEvents => true,
-        };
-        (&held.full_name, &held.keys) == (&self.schema.full_name, &self.schema.keys)
-            && (held.version > 0 || held.expiry_attribute == self.schema.expiry_attribute)
-            && (has_replicas || table.is_rescaled)
-            && self.tracking.iter().all(is_met)
-    }
+        TrackingChange::EnableFeed(_) => table.feed().is_some_and(|feed| feed.last.is_none()),
+        TrackingChange::DisableFeed
+        | TrackingChange::DropIndex(_)
+        | TrackingChange::DiscardEvents => true,
+    };
+    (&held.full_name, &held.keys) == (&schema.full_name, &schema.keys)
+        && (held.version > 0 || held.expiry_attribute == schema.expiry_attribute)
+        && (has_replicas || table.is_rescaled)
+        && new.tracking.iter().all(is_met)
 }
 
 /// Gives a table with a schema another expiry attribute, or none. Existing items expire by a new attribute once a pass has

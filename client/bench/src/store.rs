@@ -137,10 +137,7 @@ async fn prepare_table(client: &Client, parameters: &Parameters) -> Result<Table
             let defaults = default_table_options(client.record().members.len());
             let options = TableOptions { policy: wanted, ..defaults };
             note(&format!("making the table {name} with N={}", options.replication));
-            match parameters.tracking().changes() {
-                changes if changes.is_empty() => client.create_table(name, options).await?,
-                changes => client.create_tracked_table(name, options, changes).await?,
-            };
+            client.create_tracked_table(name, options, parameters.tracking().changes()).await?;
             client.table(name).await?
         }
         other => other?,

@@ -153,7 +153,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
             .map(|it| (count_text(it.live_keys), bytes_text(it.bytes)))
             .unzip();
         let code = table.code().map(|it| it.to_string());
-        let figures = [code, table.bucket.as_ref().map(|it| compact(it.grace_ms)), objects, bytes];
+        let figures = [code, table.as_bucket().map(|it| compact(it.grace_ms)), objects, bytes];
         grid.row(
             [table.name.clone(), table.replicas_text()]
                 .into_iter()
@@ -168,24 +168,14 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
 }
 
 fn bucket_json(table: &Table) -> Value {
-    let (created_ms, grace_ms) =
-        table.bucket.as_ref().map(|it| (it.created.0, it.grace_ms)).unzip();
+    let (created_ms, grace_ms) = table.as_bucket().map(|it| (it.created.0, it.grace_ms)).unzip();
     let code = table.code().map(|it| it.to_string());
     json!({ "bucket": table.name, "n": table.replicas_max(), "code": code, "created_ms": created_ms, "grace_ms": grace_ms, "quota": quota_json(table) })
 }
 
 /// Refuses a bucket or a table of volumes for a command that works on keys and values.
 pub(crate) fn require_values(table: &Table) -> Result<(), CommandError> {
-    let name = &table.name;
-    match table.is_bucket() {
-        true => Err(CommandError::BadInput(format!(
-            "{name} is a bucket: copy its objects with `quoit cp --recursive` and {SCHEME}{name}/"
-        ))),
-        false if table.has_volumes => Err(CommandError::BadInput(format!(
-            "{name} holds volumes: copy them with `quoit volume serve` and `qemu-img convert`"
-        ))),
-        false => Ok(()),
-    }
+    table.refusal_of_keys().map_or(Ok(()), |why| Err(CommandError::BadInput(why)))
 }
 
 impl From<BucketError> for CommandError {

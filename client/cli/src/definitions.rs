@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use quoit_admin::{ClusterView, STATUS_PATIENCE, TrackedTable, names_text};
 use quoit_client::{Client, ConflictPolicy};
+use quoit_ring::TableKind;
 use quoit_ring::tracking::{
     FeedOptions, IndexDefinition, TRACKED_VALUE_BYTES_MAX, TrackingChange, TrackingError,
 };
@@ -45,7 +46,7 @@ impl Definitions {
         Self {
             feed,
             indexes: table.indexes().iter().map(|it| it.definition.clone()).collect(),
-            is_ordered: table.is_ordered && !table.is_bucket(),
+            is_ordered: table.kind() == TableKind::Ordered,
         }
     }
 
@@ -112,7 +113,7 @@ impl Definitions {
                 TrackingError::Draining
             ));
         }
-        if self.is_ordered && !table.is_ordered {
+        if self.is_ordered && !table.facts().has_directory {
             left_out.push(format!(
                 "the table {} does not get ordered keys: only a new register table can",
                 table.name

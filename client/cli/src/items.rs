@@ -392,7 +392,7 @@ pub(crate) async fn scan(
     require_values(table.definition())?;
     let mut pages = match arguments.partition_key.clone() {
         Some(key) => table.scan(notation.stored_partition(to_bytes(key))?, range),
-        None if table.definition().is_ordered => table.range(range),
+        None if table.definition().facts().has_directory => table.range(range),
         None => {
             let text = "name the key whose items are to be listed; only a table that was created with --ordered has its keys in order";
             return Err(CommandError::BadInput(text.to_owned()));

@@ -37,6 +37,10 @@ pub(crate) async fn list(
     output: Output,
 ) -> Result<(), CommandError> {
     let table = arguments.level.apply(tables::find(client, &arguments.table).await?);
+    // The keys of a bucket are the names of its objects.
+    if table.definition().facts().is_bookkeeping {
+        crate::buckets::require_values(table.definition())?;
+    }
     let notation = Notation::of(table.definition());
     // Programs need the keys unchanged.
     let escapes = notation.schema().is_some() && io::stdout().is_terminal();

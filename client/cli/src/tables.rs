@@ -17,6 +17,7 @@ use quoit_admin::{
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
 };
+use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, NodeId, Table};
 use serde_json::{Value, json};
 
@@ -194,7 +195,7 @@ pub(crate) fn parse_stored_name(name: &str) -> Result<String, std::convert::Infa
 pub(crate) fn options_text(table: &Table) -> String {
     let TableOptions { read_level, write_level, policy, .. } = &table.options;
     let sloppy = if table.options.sloppy { ", sloppy" } else { "" };
-    let ordered = if table.is_ordered { ", ordered" } else { "" };
+    let ordered = if table.facts().has_directory { ", ordered" } else { "" };
     let replicas = table.replicas_text();
     let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
     let feed = feeds::feed_text(table).map(|text| format!("; {text}")).unwrap_or_default();
@@ -345,12 +346,7 @@ fn render(view: &ClusterView) -> String {
             table.replicas_text(),
             table.options.read_level.to_string(),
             table.options.write_level.to_string(),
-            match table.is_ordered {
-                true if table.is_bucket() => "bucket".to_owned(),
-                true => "ordered".to_owned(),
-                false if table.has_volumes => "volumes".to_owned(),
-                false => table.options.policy.to_string(),
-            },
+            table.facts().label.map_or_else(|| table.options.policy.to_string(), str::to_owned),
             table.options.ttl_ms.map_or_else(|| "-".to_owned(), compact),
             live_keys,
             tombstones,
@@ -396,9 +392,9 @@ fn table_json(table: &Table) -> Value {
         "ttl_ms": table.options.ttl_ms,
     });
     for (name, _) in [
-        ("ordered", table.is_ordered),
-        ("bucket", table.is_bucket()),
-        ("volumes", table.has_volumes),
+        ("ordered", table.facts().has_directory),
+        ("bucket", table.kind() == TableKind::Bucket),
+        ("volumes", table.kind() == TableKind::Volumes),
     ]
     .into_iter()
     .filter(|it| it.1)

@@ -7,6 +7,7 @@ use quoit_cli::{
     CommandError, ConnectionOptions, Output, QuotaArguments, Replicas, ReplicasParser, bytes_text,
     command, confirm, count_of, default_table_options, note, parse_size,
 };
+use quoit_client::TableKind;
 use quoit_client::{Client, Table, TableOptions, Throttling};
 use quoit_volumes::{Error, check_size};
 use serde_json::json;
@@ -191,7 +192,7 @@ async fn create_table(
 ) -> Result<Table, CommandError> {
     let usual = default_table_options(client.record().members.len());
     let (replication, datacenters) = match replicas {
-        None if client.record().table(name).is_some_and(|it| it.has_volumes) => {
+        None if client.record().table(name).is_some_and(|it| it.kind() == TableKind::Volumes) => {
             return Ok(client.table(name).await?);
         }
         None => (usual.replication, &[][..]),

@@ -4,6 +4,7 @@
 //! read. `TABLE/NAME` names the table too.
 
 use quoit_cli::{CommandError, command};
+use quoit_client::TableKind;
 use quoit_client::{Client, Table};
 use quoit_volumes::{Error, Image, Volumes, check_name};
 
@@ -40,7 +41,7 @@ pub(crate) async fn find(client: &Client, written: &str) -> Result<Found, Comman
 
 /// The table of a volume or a snapshot, or else the table with this name. After an interrupted restore, a table may have no volume.
 pub(crate) async fn find_table(client: &Client, written: &str) -> Result<Volumes, CommandError> {
-    let is_table = client.record().table(written).is_some_and(|it| it.has_volumes);
+    let is_table = client.record().table(written).is_some_and(|it| it.kind() == TableKind::Volumes);
     match find(client, written).await {
         Err(CommandError::BadInput(_)) if is_table => {
             Ok(volumes_of(client, &client.table(written).await?))
@@ -63,7 +64,7 @@ async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandErr
     let volume = written.split('@').next().unwrap_or(written);
     let (table, name) = written.split_once('/').unwrap_or((volume, written));
     let named = |all: Vec<Found>| Vec::from_iter(all.into_iter().filter(|it| it.name == name));
-    let own = match client.record().table(table).is_some_and(|it| it.has_volumes) {
+    let own = match client.record().table(table).is_some_and(|it| it.kind() == TableKind::Volumes) {
         true => named(in_table(client, table).await?),
         false => Vec::new(),
     };
@@ -73,7 +74,9 @@ async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandErr
 /// The volumes and snapshots of all tables that the client may read.
 pub(crate) async fn all(client: &Client) -> Result<Vec<Found>, CommandError> {
     let mut all = Vec::new();
-    for table in client.refresh_record().await?.tables.iter().filter(|it| it.has_volumes) {
+    for table in
+        client.refresh_record().await?.tables.iter().filter(|it| it.kind() == TableKind::Volumes)
+    {
         match in_table(client, &table.name).await {
             Err(CommandError::Forbidden(_)) => {}
             Err(_) if client.record().is_dropped(table.id) => {}

@@ -36,7 +36,7 @@ pub struct Tuning {
 impl Tuning {
     /// The tuning for a table in a cluster with these limits.
     pub fn of(table: &Table, limits: &Limits) -> Self {
-        let grace_ms = table.bucket.as_ref().map_or(Bucket::GRACE_MS, |bucket| bucket.grace_ms);
+        let grace_ms = table.as_bucket().map_or(Bucket::GRACE_MS, |bucket| bucket.grace_ms);
         let room = (limits.value_bytes_max as usize).saturating_sub(CHUNK_HEAD_BYTES_MAX);
         // An hour becomes a week.
         let week_ms = grace_ms.saturating_mul(7 * 24);

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use quoit_protocol::Item;
 use quoit_protocol::change::KeyCondition;
+use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +121,8 @@ impl Counts {
 impl Worker {
     /// The worker of an ordered table or a bucket with this definition.
     pub fn new(directory: Directory, table: &quoit_ring::Table, counts: Arc<Counts>) -> Self {
-        let bucket = table.is_bucket().then(|| Bucket::new(directory.clone(), table.code()));
+        let bucket = (table.kind() == TableKind::Bucket)
+            .then(|| Bucket::new(directory.clone(), table.code()));
         Self { directory, bucket, counts, notes_from_ms: 0, ticks: 0, retries: Retries::default() }
     }
 

@@ -3,6 +3,7 @@
 //! Such a refusal has the code [`FailureCode::Overloaded`], and its message begins with fixed words. A code of its own would break
 //! programs that match on all codes, and older clients could not decode it.
 
+use quoit_ring::TableKind;
 use quoit_ring::{Table, TableId, bytes_text};
 
 use crate::{ClientRequest, ClientResponse, Failure, FailureCode, Item, Key, Page, Sibling};
@@ -43,7 +44,9 @@ impl Exceeded {
     pub fn message(self, table @ Table { name, quota, .. }: &Table) -> String {
         let beginning = self.beginning();
         let delay = match table {
-            _ if table.is_bucket() => " (deleted objects count until the grace period is over)",
+            _ if table.kind() == TableKind::Bucket => {
+                " (deleted objects count until the grace period is over)"
+            }
             _ if table.tracking.is_some() => {
                 " (a feed's events count until their retention is over)"
             }
@@ -75,7 +78,7 @@ impl Exceeded {
 /// The id under which requests for `table` share a rate. The cuts of volumes have one of their own: a server that cannot write its cut
 /// counts as stopped.
 pub fn account_of(table: TableId, owner: &Table) -> TableId {
-    if owner.has_volumes { table } else { owner.id }
+    if owner.facts().is_bookkeeping { table } else { owner.id }
 }
 
 impl Failure {

@@ -12,15 +12,17 @@ use quoit_objects::{
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{ClientRequest, FailureCode, Item, Key, Page, TableChange};
 use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ClusterRecord, Code, ConflictPolicy, HybridTime, Level, TableOptions};
+use quoit_ring::{ClusterRecord, HybridTime, Level, TableOptions};
 use quoit_session::{OperationError, Request, Trail, own_refusal};
 
+use crate::TableKind;
 use crate::client::DriverHandle;
 use crate::table::change::ChangeFailure;
 use crate::{
     Client, Pages, Profile, ReadError, ScanRange, Service, Table, TableChangeError, Throttling,
     WriteError,
 };
+use crate::{NewKind, NewTable};
 
 /// Number of virtual nodes that [`Table::tidy`] examines at the same time.
 const TIDIED_AT_ONCE: usize = 8;
@@ -67,33 +69,8 @@ impl Client {
         datacenters: &[(String, u8)],
         tracking: impl IntoIterator<Item = TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        self.create_ordered(
-            name,
-            (options, datacenters),
-            tracking.into_iter().collect(),
-            (None, None),
-        )
-        .await
-    }
-
-    pub(crate) async fn create_ordered(
-        &self,
-        name: &str,
-        (options, datacenters): (TableOptions, &[(String, u8)]),
-        tracking: Vec<TrackingChange>,
-        (grace_ms, code): (Option<u64>, Option<Code>),
-    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (options, datacenters) = self.register_options(name, options, datacenters)?;
-        let change = TableChange::CreateOrdered {
-            name: name.to_owned(),
-            options,
-            datacenters,
-            tracking,
-            grace_ms,
-            code,
-            since: self.record().epoch,
-        };
-        self.change_tables(name, change).await
+        let table = NewTable::new(name, NewKind::Ordered, options);
+        self.create(table.in_datacenters(datacenters).tracked(tracking)).await
     }
 
     /// Creates a table for `quoit-volumes`, unless it exists with these options.
@@ -104,29 +81,8 @@ impl Client {
         options: TableOptions,
         datacenters: &[(String, u8)],
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let ((options, datacenters), since) =
-            (self.register_options(name, options, datacenters)?, self.record().epoch);
-        self.change_tables(
-            name,
-            TableChange::CreateForVolumes { name: name.to_owned(), options, datacenters, since },
-        )
-        .await
-    }
-
-    /// Checks the options and the numbers of replicas for a new `register` table, and returns them as they are sent.
-    fn register_options(
-        &self,
-        name: &str,
-        options: TableOptions,
-        datacenters: &[(String, u8)],
-    ) -> Result<(TableOptions, Vec<(String, u8)>), TableChangeError> {
-        let (replication, datacenters) = match datacenters {
-            [] => (options.replication, Vec::new()),
-            _ => self.placed(datacenters)?,
-        };
-        let options = TableOptions { replication, policy: ConflictPolicy::Register, ..options };
-        options.check(name, self.record().members.len()).map_err(TableChangeError::Options)?;
-        Ok((options, datacenters))
+        self.create(NewTable::new(name, NewKind::Volumes, options).in_datacenters(datacenters))
+            .await
     }
 
     /// A coder for all buckets with an erasure code. For nodes.
@@ -186,12 +142,15 @@ impl Table {
     /// The worker of an ordered table or a bucket. For nodes.
     #[doc(hidden)]
     pub fn worker(&self, counts: Arc<Counts>) -> Option<Worker> {
-        self.definition.is_ordered.then(|| Worker::new(self.directory(), &self.definition, counts))
+        self.definition
+            .facts()
+            .has_directory
+            .then(|| Worker::new(self.directory(), &self.definition, counts))
     }
 
     /// Whether the writes of this handle must keep a directory. Those to a bucket go straight to the nodes, which refuse them.
     pub(crate) fn keeps_directory(&self) -> bool {
-        self.definition.is_ordered && !self.definition.is_bucket()
+        self.definition.kind() == TableKind::Ordered
     }
 
     pub(crate) fn not_ordered(&self) -> String {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoit_protocol::TableChange;
+use quoit_ring::TableKind;
 
 use crate::{
     Client, ClusterRecord, Exceeded, Profile, QuotaChange, ReadError, Table, TableChangeError,
@@ -44,7 +45,11 @@ impl Table {
     #[doc(hidden)]
     pub fn for_one_call(mut self) -> Self {
         // The transfer of an object has no deadline as a whole.
-        let later = if self.definition.is_bucket() { Throttling::Pace } else { Throttling::Wait };
+        let later = if self.definition.kind() == TableKind::Bucket {
+            Throttling::Pace
+        } else {
+            Throttling::Wait
+        };
         self.profile.admission =
             self.definition.quota.rate_max.map(|_| Admission { is_granted: Arc::default(), later });
         self

@@ -8,9 +8,7 @@ use quoit_ring::{ClusterRecord, ConflictPolicy, TableId, TableOptions, TableSche
 use crate::runtime::Backoff;
 use crate::tracking::TrackingChange;
 use crate::{Client, Table, TableChangeError};
-
-/// N of a table with a schema, if the cluster has as many members.
-const REPLICATION: usize = 3;
+use crate::{NewKind, NewTable};
 
 /// How often a change is computed again because other changes of the same schema came first.
 const CHANGE_TRIES_MAX: usize = 8;
@@ -44,10 +42,13 @@ impl Client {
         schema: TableSchema,
         replicas: impl IntoIterator<Item = (Name, u8)>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let numbers = replicas.into_iter().map(|(datacenter, number)| (datacenter.into(), number));
-        let datacenters: Vec<(String, u8)> = numbers.collect();
-        let (replication, datacenters) = self.placed(&datacenters)?;
-        self.create_with_schema(schema, replication, datacenters, Vec::new()).await
+        self.create_tracked_table_with_schema(
+            schema,
+            None,
+            &self.named_numbers(replicas)?,
+            Vec::new(),
+        )
+        .await
     }
 
     /// As [`Client::create_table_with_schema`], for a table whose feed and indexes are active from the start. The fields of
@@ -61,12 +62,9 @@ impl Client {
         datacenters: &[(String, u8)],
         tracking: Vec<TrackingChange>,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (replication, datacenters) = match (replication, datacenters) {
-            (Some(replication), []) => (replication, Vec::new()),
-            (None, []) => (self.default_replication().await, Vec::new()),
-            (_, datacenters) => self.placed(datacenters)?,
-        };
-        self.create_with_schema(schema, replication, datacenters, tracking).await
+        let kind = NewKind::Items { schema: Box::new(schema), replication };
+        let table = NewTable::new("", kind, TableOptions::default());
+        self.create(table.in_datacenters(datacenters).tracked(tracking)).await
     }
 
     /// Replaces the schema of a table. `schema` is a changed copy of the table's present one: its
@@ -126,54 +124,6 @@ impl Client {
             }
         }
         Err(TableChangeError::SchemaChanged.into())
-    }
-
-    /// N and the numbers of the datacenters, as the nodes want them.
-    pub(crate) fn placed(
-        &self,
-        datacenters: &[(String, u8)],
-    ) -> Result<(u8, Vec<(String, u8)>), TableChangeError> {
-        let record = self.record();
-        let checked = record.check_datacenters(datacenters);
-        let (replication, _) = checked.map_err(TableChangeError::Datacenters)?;
-        let is_single = record.datacenters().len() == 1 && !record.is_separate();
-        Ok((replication, if is_single { Vec::new() } else { datacenters.to_vec() }))
-    }
-
-    async fn create_with_schema(
-        &self,
-        mut schema: TableSchema,
-        replication: u8,
-        datacenters: Vec<(String, u8)>,
-        tracking: Vec<TrackingChange>,
-    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let (record, name) = (self.record(), TableSchema::table_name(&schema.full_name));
-        let policy = ConflictPolicy::Register;
-        let options = TableOptions { replication, policy, ..TableOptions::default() };
-        schema.check(&name).map_err(TableChangeError::Schema)?;
-        options.check(&name, record.members.len()).map_err(TableChangeError::Options)?;
-        if schema.created_by == (0, 0) {
-            schema.created_by = self.runtime().new_id();
-        }
-        let (schema, since) = (Box::new(schema), record.epoch);
-        let change = TableChange::CreateWithSchema {
-            name: name.clone(),
-            options,
-            datacenters,
-            schema,
-            tracking,
-            since,
-        };
-        self.change_tables(&name, change).await
-    }
-
-    /// The number of members may have grown since this client has last heard of it, and N can never be raised.
-    async fn default_replication(&self) -> u8 {
-        let mut record = self.record();
-        if record.members.len() < REPLICATION {
-            record = self.refresh_record().await.unwrap_or(record);
-        }
-        u8::try_from(record.members.len().min(REPLICATION)).expect("a small number")
     }
 }
 

@@ -7,6 +7,7 @@ use hyper::body::Incoming;
 use hyper::header::{EXPECT, HeaderName};
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use quoit_admin::Notation;
+use quoit_client::TableKind;
 use quoit_client::{ChangeId, ConflictPolicy, Context, Key, KeyAction, Reading, Written};
 use quoit_gateway::{Requester, Target};
 
@@ -48,7 +49,7 @@ async fn get(
     let level = query.level("r")?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let target = requester.readable_table(table, query.timeout()?).await?;
-    if target.table.definition().is_bucket() {
+    if target.table.definition().kind() == TableKind::Bucket {
         return Err(Problem::new(
             Kind::CannotBeHad,
             format!("{table} is a bucket: its objects are at /v1/buckets/{table}/objects"),

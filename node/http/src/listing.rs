@@ -14,6 +14,7 @@ use futures_util::stream::{self, Stream};
 use hyper::Request;
 use hyper::body::{Frame, Incoming};
 use quoit_admin::Notation;
+use quoit_client::TableKind;
 use quoit_client::{Key, Pages, ScanRange};
 use quoit_gateway::Requester;
 use serde_json::{Value, json};
@@ -59,12 +60,17 @@ pub(crate) async fn serve(
     let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(last.as_ref().map_or(0, |key| key.partition.len() + key.sort.len()))?;
     let mut table = target.table_until_deadline();
+    let definition = table.definition();
+    // The keys of a bucket are the names of its objects.
+    if let Some(why) = definition.refusal_of_keys().filter(|_| definition.facts().is_bookkeeping) {
+        return Err(Problem::new(crate::problem::Kind::CannotBeHad, why));
+    }
     if let Some(level) = level {
         table = table.with_read_level(level);
     }
     let until = Instant::now() + LIFETIME;
     let mut listing = Listing {
-        pages: match table.definition().is_ordered && !table.definition().is_bucket() {
+        pages: match table.definition().kind() == TableKind::Ordered {
             true => table.range(range_of(&prefix, last.as_ref(), left)),
             false => table.export_after(last.clone()),
         },

@@ -9,14 +9,16 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use quoit_admin::fields::whole_number;
 use quoit_admin::{
-    NewItemTable, create_plain_table, datacenters_json, feed_json, index_json, quota_json,
-    schema_json, set_expiry_attribute, size_json, stored_name,
+    create_table, datacenters_json, feed_json, index_json, new_schema, quota_json, schema_json,
+    set_expiry_attribute, size_json, stored_name,
 };
+use quoit_client::TableKind;
 use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, DefaultTtl, Level, TableAlteration, TableChangeError,
     TableOptions,
 };
+use quoit_client::{NewKind, NewTable};
 use quoit_gateway::{Need, Requester, TableDefinition};
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
@@ -67,16 +69,6 @@ struct OptionsJson {
     sloppy: bool,
     #[serde(default)]
     ordered: bool,
-}
-
-/// A table that is to be created.
-struct NewTable {
-    options: TableOptions,
-    /// The number of replicas in each datacenter; empty unless the request names them.
-    replicas: BTreeMap<String, u8>,
-    with_schema: Option<NewItemTable>,
-    tracking: Vec<TrackingChange>,
-    is_ordered: bool,
 }
 
 /// A table in an answer.
@@ -130,9 +122,9 @@ impl<'a> TableJson<'a> {
             policy: policy.to_string(),
             ttl_ms,
             sloppy,
-            ordered: table.is_ordered,
-            bucket: table.is_bucket(),
-            volumes: table.has_volumes,
+            ordered: table.facts().has_directory,
+            bucket: table.kind() == TableKind::Bucket,
+            volumes: table.kind() == TableKind::Volumes,
             datacenters: datacenters_json(table),
             schema: schema_json(table),
             feed: feed_json(table),
@@ -209,27 +201,21 @@ async fn create(
     let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
     let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let known = client.refresh_record().await?;
-    let NewTable { options, replicas, with_schema, tracking, is_ordered } =
-        new_table(&held.bytes, full_name, &known)?;
+    let table = new_table(&held.bytes, full_name, &known)?;
+    let NewTable { kind, options, datacenters, tracking, .. } = &table;
     // Only a table with a schema may have a longer name.
     options
-        .check(if with_schema.is_some() { name } else { full_name }, known.members.len())
+        .check(
+            if matches!(kind, NewKind::Items { .. }) { name } else { full_name },
+            known.members.len(),
+        )
         .map_err(TableChangeError::Options)?;
     // Conditions count only for a request that is right otherwise (RFC 9110, section 13.2.1).
     let existed = check_exists(&preconditions, &known, name)?;
     let is_plain =
-        options.policy != ConflictPolicy::Register && replicas.is_empty() && tracking.is_empty();
+        options.policy != ConflictPolicy::Register && datacenters.is_empty() && tracking.is_empty();
     let differs = existed || is_plain;
-    let record = match with_schema {
-        Some(table) => NewItemTable { tracking, ..table }.create(&client).await,
-        None if is_ordered => {
-            client.create_ordered_table(name, options, &Vec::from_iter(replicas), tracking).await
-        }
-        None => {
-            create_plain_table(&client, name, options, Vec::from_iter(replicas), tracking).await
-        }
-    };
-    let record = record.map_err(|error| refusal(error, differs))?;
+    let record = create_table(&client, table).await.map_err(|error| refusal(error, differs))?;
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
     Ok(response::json(status, &changed(&record, name)?))
 }
@@ -361,17 +347,14 @@ fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<Ne
         ttl_ms: given.ttl_ms,
         sloppy: given.sloppy,
     };
-    let datacenters = replicas.clone().into_iter().collect();
-    let with_schema = schema.table(full_name, &options)?;
-    let with_schema =
-        with_schema.map(|table| NewItemTable { replication: given.n, datacenters, ..table });
-    Ok(NewTable {
-        options,
-        replicas,
-        with_schema,
-        tracking: Vec::from_iter(feed),
-        is_ordered: given.ordered,
-    })
+    let kind = match schema.schema(full_name, &options)? {
+        Some(schema) => NewKind::Items { schema, replication: given.n },
+        None if given.ordered => NewKind::Ordered,
+        None => NewKind::Plain,
+    };
+    Ok(NewTable::new(full_name, kind, options)
+        .in_datacenters(Vec::from_iter(replicas))
+        .tracked(feed))
 }
 
 /// Removes `n` from the options if it is an object, which has a number of replicas for each datacenter. Otherwise the

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use hyper::StatusCode;
 use hyper::header::LOCATION;
+use quoit_client::TableKind;
 use quoit_client::objects::BucketOptions;
 use quoit_gateway::Need;
 
@@ -38,7 +39,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Outcome {
             it.element("Bucket", |it| {
                 _ = it
                     .text("Name", &table.name)
-                    .each("CreationDate", table.bucket.iter().map(|it| iso(it.created)))
+                    .each("CreationDate", table.as_bucket().map(|it| iso(it.created)))
             });
         }
     });
@@ -59,7 +60,7 @@ pub(crate) async fn create(call: &Call<'_>, payload: &mut Payload) -> Outcome {
             .await?;
         let client = call.client(Need::Change(name)).await?;
         match client.record().table(name) {
-            Some(table) if !table.is_bucket() => {
+            Some(table) if table.kind() != TableKind::Bucket => {
                 return Err(
                     Code::BucketAlreadyExists.with("A table has this name: choose another one.")
                 );

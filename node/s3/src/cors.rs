@@ -87,7 +87,7 @@ impl Rules {
     /// The rules of a bucket. One that does not exist has none, so a client without rights does not learn which exist.
     async fn of(gateway: &Gateway, bucket: &str) -> Result<Self, Error> {
         let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
-        let text = record.table(bucket).and_then(|it| it.bucket.as_ref()?.settings.get(SETTING));
+        let text = record.table(bucket).and_then(|it| it.setting(SETTING));
         Ok(text.map(|it| Self::parse(it)).unwrap_or_default())
     }
 

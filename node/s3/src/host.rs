@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use hyper::Method;
 use hyper::http::request::Parts;
+use quoit_client::TableKind;
 use quoit_gateway::{Gateway, Hosted};
 
 use crate::address::{Address, Query};
@@ -29,7 +30,7 @@ pub(crate) async fn resolve(
         return Ok(Hosted::Elsewhere);
     };
     let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
-    let exists = record.table(&bucket).is_some_and(|it| it.is_bucket());
+    let exists = record.table(&bucket).is_some_and(|it| it.kind() == TableKind::Bucket);
     let is_path_enough = Address::of(head.uri.path(), &Hosted::Elsewhere)
         .is_ok_and(|address| !is_path_too_short(&head.method, &address, query));
     Ok(if exists || !is_path_enough { Hosted::Bucket(bucket) } else { Hosted::Elsewhere })

@@ -57,7 +57,7 @@ pub struct Pass {
 impl Pass {
     /// A pass by the rules in the definition of this handle.
     pub fn of(table: &Table) -> Self {
-        let text = table.definition().bucket.as_ref().and_then(|it| it.settings.get(SETTING));
+        let text = table.definition().as_bucket().and_then(|it| it.settings.get(SETTING));
         let rules = Rules::parse(text.map_or("", String::as_str)).0.into_iter();
         let with_walk = |rule: Rule| {
             let walk = ObjectWalk::of(&rule.prefix);

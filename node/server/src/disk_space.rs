@@ -36,7 +36,8 @@ pub(crate) fn needed_bytes(table_bytes: u64) -> u64 {
 /// The tables to which deletions write values: catalogs of volumes, and hidden tables such as directories, records of uploads and
 /// feeds. The bytes of objects and volumes are data like any other.
 pub(crate) fn bookkeeping_tables(tables: &[Table]) -> BTreeSet<TableId> {
-    let candidates = tables.iter().filter(|table| table.owner.is_some() || table.has_volumes);
+    let candidates =
+        tables.iter().filter(|table| table.is_hidden() || table.facts().is_bookkeeping);
     let mut ids: BTreeSet<TableId> = candidates.map(|table| table.id).collect();
     for table in tables {
         for companion in table.companions() {

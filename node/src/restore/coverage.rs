@@ -37,7 +37,8 @@ impl Copies {
         key: &StoredKey,
     ) -> bool {
         let Some(stored) = record.table_by_id(key.table()) else { return false };
-        let table = stored.owner.and_then(|owner| record.table_by_id(owner)).unwrap_or(stored);
+        let table =
+            stored.kind().owner().and_then(|owner| record.table_by_id(owner)).unwrap_or(stored);
         if !self.tables.contains(&table.name) {
             return false;
         }

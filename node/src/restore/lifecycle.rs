@@ -31,5 +31,5 @@ pub(super) fn warning(was: &Table, target: &Table) -> Option<String> {
 }
 
 fn rules_of(table: &Table) -> Option<&str> {
-    table.bucket.as_ref()?.settings.get(SETTING).map(String::as_str)
+    table.setting(SETTING)
 }

@@ -16,6 +16,7 @@ use quoit_cli::{StoredValue, note};
 use quoit_client::objects::ObjectInfo;
 use quoit_client::{Key, NodeId};
 use quoit_core::decision::{Decision, committed_pair, key_of};
+use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::engine::EngineError;
 use quoit_storage::layout::StoredKey;
@@ -140,12 +141,12 @@ impl<'a> Merge<'a> {
     ) -> Result<Option<Row>, MergeError> {
         while let Some(gathered) = self.gather()? {
             let table = self.record.table_by_id(gathered.key.table());
-            let Some(table) = table.filter(|table| !table.has_volumes) else { continue };
+            let Some(table) = table.filter(|table| !table.facts().is_bookkeeping) else { continue };
             // The rows of a table of volumes are its pieces.
             let id = self
                 .record
                 .table_or_owner(table.id)
-                .filter(|owner| owner.has_volumes)
+                .filter(|owner| owner.facts().is_bookkeeping)
                 .unwrap_or(table)
                 .id;
             if !wants(id) {
@@ -192,8 +193,7 @@ impl<'a> Merge<'a> {
                 self.counts.expired += u64::from(had_value && !is_lost);
                 continue;
             }
-            let object_bytes = table
-                .is_bucket()
+            let object_bytes = (table.kind() == TableKind::Bucket)
                 .then(|| ObjectInfo::of_manifest(&values[0].bytes).map_or(0, |it| it.size));
             return Ok(Some(Row { table: id, key, values, object_bytes }));
         }

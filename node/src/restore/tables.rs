@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use quoit_admin::{NewItemTable, keys_text, quota_text, stored_name};
+use quoit_admin::{create_table, keys_text, new_schema, quota_text, stored_name};
 use quoit_cli::{CommandError, Definitions, note};
 use quoit_client::objects::{BucketOptions, Code, DELETION_SETTING};
 use quoit_client::{Client, ConflictPolicy, Level, QuotaChange, TableError};
+use quoit_client::{NewKind, NewTable};
 use quoit_ring::layout::widen_for_code;
 use quoit_ring::{ClusterRecord, Table, TableOptions, TableSchema};
 
@@ -27,7 +28,7 @@ pub(super) async fn find(
             "{why}; restore into another table with --table and --into"
         )));
     }
-    if was.is_ordered && !table.definition().is_ordered {
+    if was.facts().has_directory && !table.definition().facts().has_directory {
         note(&format!("the table {name} is not ordered, and {} was", was.name));
     }
     let policy = table.definition().options.policy;
@@ -58,13 +59,10 @@ pub(super) async fn find(
 /// Why a table cannot take the rows of the old one; `None` if it can.
 fn mismatch(table: &Table, was: &Table) -> Option<String> {
     let (name, old_name) = (&table.name, &was.name);
-    let kind = |table: &Table| match table.is_bucket() {
-        true => "bucket",
-        false if table.has_volumes => "table of volumes",
-        false => "table",
-    };
+    // The kinds that take keys can take each other's rows.
+    let kind = |table: &Table| if table.names_data() { table.facts().noun } else { "a table" };
     if kind(table) != kind(was) {
-        return Some(format!("{name} is a {}, and {old_name} was a {}", kind(table), kind(was)));
+        return Some(format!("{name} is {}, and {old_name} was {}", kind(table), kind(was)));
     }
     let keys = |table: &Table| table.schema.as_ref().map(|schema| schema.keys.clone());
     if keys(table) != keys(was) {
@@ -121,47 +119,26 @@ pub(super) async fn create(
             was.replicas_text()
         ));
     }
-    if let Some(former) = &was.bucket {
-        let mut options = BucketOptions::default();
-        (options.replication, options.datacenters, options.grace) =
-            (Some(replication), datacenters, Some(Duration::from_millis(former.grace_ms)));
-        options.code = former.code.filter(|code| fits(*code, name, replication, &record));
-        let bucket = client.create_bucket(name, options).await?;
-        for (setting, text) in
-            former.settings.iter().filter(|(setting, _)| *setting != DELETION_SETTING)
-        {
-            bucket.configure(setting, Some(restored_setting(setting, text))).await?;
-        }
-        return Ok(client.table(name).await?);
-    }
     let tracking = Definitions::of(was).at_creation(client, options.policy);
     let has_feed = !tracking.is_empty();
-    let created = match (was.schema.as_deref(), has_feed, datacenters.is_empty()) {
-        (Some(former), ..) => {
-            let mut schema = former.clone();
-            // This is another creation than that of the old table, so it gets an id of its own.
-            (schema.full_name, schema.created_by) = (name.to_owned(), (0, 0));
-            let replication = datacenters.is_empty().then_some(replication);
-            NewItemTable { schema, replication, datacenters, tracking }.create(client).await
-        }
-        _ if was.has_volumes => client.create_table_for_volumes(name, options, &datacenters).await,
-        _ if was.is_ordered => {
-            client.create_ordered_table(name, options, &datacenters, tracking).await
-        }
-        // Nodes of earlier releases know only these two requests.
-        (None, false, true) => client.create_table(name, options).await,
-        (None, false, false) => {
-            client.create_table_in_datacenters(name, options, datacenters).await
-        }
-        (None, true, true) => client.create_tracked_table(name, options, tracking).await,
-        (None, true, false) => {
-            client.create_tracked_table_in_datacenters(name, options, &datacenters, tracking).await
-        }
-    };
+    let mut table =
+        NewTable::like(name, was, options).in_datacenters(datacenters).tracked(tracking);
+    if let NewKind::Bucket { code, .. } = &mut table.kind {
+        code.take_if(|code| !fits(*code, name, replication, &record));
+    }
+    let created = create_table(client, table).await;
     created.map_err(|error| match has_feed {
         true => CommandError::from(error).advised("--untracked leaves out feeds and indexes"),
         false => error.into(),
     })?;
+    let settings = was.as_bucket().into_iter().flat_map(|former| &former.settings);
+    for (setting, text) in Vec::from_iter(settings.filter(|(name, _)| *name != DELETION_SETTING)) {
+        client
+            .bucket(name)
+            .await?
+            .configure(setting, Some(restored_setting(setting, text)))
+            .await?;
+    }
     if has_feed {
         note(&format!(
             "the table {name} has a new feed, with an event for each restored value: old cursors do not fit it"

@@ -8,6 +8,7 @@ use quoit_admin::names_text;
 use quoit_cli::{CommandError, note};
 use quoit_client::Client;
 use quoit_nbd::{check_free, failure, volumes_of};
+use quoit_ring::TableKind;
 use quoit_ring::{Table, TableId};
 use quoit_volumes::{Restoration, Volumes};
 
@@ -19,7 +20,8 @@ use super::write::Target;
 /// Removes the tables of volumes that lack copies, and returns a reason for each. A volume would show older data in place of a piece
 /// that is left out, and an outdated catalog may name pieces that are gone.
 pub(super) fn leave_out_short(tables: &mut Vec<Table>, copies: &Copies) -> Vec<String> {
-    let short = tables.extract_if(.., |table| table.has_volumes && copies.may_lack(table));
+    let short =
+        tables.extract_if(.., |table| table.kind() == TableKind::Volumes && copies.may_lack(table));
     short
         .map(|it| format!("no volume of {} is restored, because copies are missing", it.name))
         .collect()
@@ -71,7 +73,7 @@ pub(super) async fn begin(
     (was, target): (&Table, &quoit_client::Table),
     is_exact: bool,
 ) -> Result<Option<Arc<Restoration>>, CommandError> {
-    if !was.has_volumes {
+    if was.kind() != TableKind::Volumes {
         return Ok(None);
     }
     let source = Volumes::new(contents.frozen(false), was.id, &contents.record);

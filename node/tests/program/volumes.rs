@@ -99,7 +99,7 @@ fn bad_commands_name_their_cause(up: &Up) {
         ("volume delete disk", "add --yes"),
         ("put disk catalog x", "only volumes"),
         ("delete disk catalog", "only volumes"),
-        ("export disk", "holds volumes"),
+        ("export disk", "holds only volumes"),
         ("tables alter disk --ttl 1h", "time to live"),
         ("tables alter disk --feed on", "without a feed"),
         ("tables alter disk --max-rate 0", "at least 1"),

@@ -11,6 +11,7 @@ use std::process::Command;
 
 mod builds;
 mod circles;
+mod kinds;
 mod library;
 mod source;
 
@@ -469,8 +470,9 @@ fn pure_packages_use_no_clocks_files_threads_or_randomly_ordered_maps() {
 /// For a table with a number for each datacenter, `options.replication` is an id, and code that counts with it is wrong.
 #[test]
 fn only_the_code_that_creates_tables_reads_their_replication() {
-    const CREATING: [&str; 3] = [
+    const CREATING: [&str; 4] = [
         "node/core/src/cluster/record/tables.rs",
+        "client/src/tables/creation.rs",
         "client/cli/src/tables.rs",
         "client/admin/src/sample.rs",
     ];

@@ -88,7 +88,7 @@ impl Snapshot {
     fn is_complete(&self, owner: &Table) -> bool {
         let records = Vec::from_iter(self.0.iter().map(|part| &*part.record));
         let first = records[0];
-        let data = if owner.has_volumes { Companion::Pieces } else { Companion::Chunks };
+        let data = owner.facts().data.expect("a bucket, or a table of volumes");
         let is_whole = |vnode| {
             let holders =
                 |table| self.0.iter().filter(move |it| it.replicas.contains_key(&(table, vnode)));

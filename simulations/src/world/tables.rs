@@ -81,12 +81,14 @@ impl Tables {
                 record.table_by_id(made.id).map_or(made.placement, |it| it.placement());
         }
         self.hidden.values_mut().for_each(|(_, exists)| *exists = false);
-        self.hidden.extend(record.tables.iter().filter_map(|it| Some((it.id, (it.owner?, true)))));
+        self.hidden.extend(
+            record.tables.iter().filter_map(|it| Some((it.id, (it.kind().owner()?, true)))),
+        );
         let of_chunks = record
             .tables
             .iter()
             .filter(|it| it.is_hidden() && it.options.policy == ConflictPolicy::Latest);
-        self.of_chunks.extend(of_chunks.map(|it| (it.id, it.seat)));
+        self.of_chunks.extend(of_chunks.map(|it| (it.id, it.kind().seat())));
     }
 
     /// Whether the N of a table may change.

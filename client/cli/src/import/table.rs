@@ -1,7 +1,8 @@
 //! Finds or creates the table of an import, and decides which feed and indexes it gets.
 
-use quoit_admin::NewItemTable;
+use quoit_admin::create_table;
 use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions, TableSchema};
+use quoit_client::{NewKind, NewTable};
 use quoit_ring::TableId;
 
 use super::arguments::ImportArguments;
@@ -86,18 +87,12 @@ pub(super) async fn create(
     let tracking = definitions.at_creation(client, policy);
     let options = TableOptions { policy, ..default_table_options(client.record().members.len()) };
     let is_tracked = !tracking.is_empty();
-    let created = match schema {
-        Some(schema) => {
-            NewItemTable { schema, replication: None, datacenters: Vec::new(), tracking }
-                .create(client)
-                .await
-        }
-        None if definitions.is_ordered() && policy == ConflictPolicy::Register => {
-            client.create_ordered_table(name, options, &[], tracking).await
-        }
-        None if is_tracked => client.create_tracked_table(name, options, tracking).await,
-        None => client.create_table(name, options).await,
+    let kind = match schema {
+        Some(schema) => NewKind::Items { schema: Box::new(schema), replication: None },
+        None if definitions.is_ordered() && policy == ConflictPolicy::Register => NewKind::Ordered,
+        None => NewKind::Plain,
     };
+    let created = create_table(client, NewTable::new(name, kind, options).tracked(tracking)).await;
     created.map_err(|error| match is_tracked {
         true => CommandError::from(error).advised("--untracked leaves out feeds and indexes"),
         false => error.into(),

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use clap::Args;
-use quoit_admin::{NewItemTable, create_plain_table, parse_key_attribute, stored_name};
+use quoit_admin::{create_table, new_schema, parse_key_attribute, stored_name};
 use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, ClusterRecord, ConflictPolicy, Level, SchemaKey, SchemaKeys, TableOptions,
 };
+use quoit_client::{NewKind, NewTable};
 use quoit_ring::{OrderError, Table};
 
 use super::feeds::FeedArguments;
@@ -127,23 +128,19 @@ async fn send(
     let (name, datacenters) = (&arguments.name, arguments.datacenters());
     let feed =
         arguments.feed.change()?.filter(|change| matches!(change, TrackingChange::EnableFeed(_)));
-    let tracking = Vec::from_iter(feed);
-    let created = if let Some(partition) = arguments.key.clone() {
-        NewItemTable::check_options(&options)?;
+    let kind = if let Some(partition) = arguments.key.clone() {
         let keys = SchemaKeys { partition, sort: arguments.sort.clone() };
-        let table = NewItemTable::new(name, keys, arguments.ttl_attribute.clone());
-        NewItemTable { replication: arguments.replication(), datacenters, tracking, ..table }
-            .create(client)
-            .await
-    } else if arguments.ordered {
-        if options.policy != ConflictPolicy::Register {
-            return Err(CommandError::BadInput(OrderError::Policy.to_string()));
-        }
-        client.create_ordered_table(name, options, &datacenters, tracking).await
+        let schema = new_schema(name, keys, arguments.ttl_attribute.clone(), &options)?;
+        NewKind::Items { schema, replication: arguments.replication() }
+    } else if !arguments.ordered {
+        NewKind::Plain
+    } else if options.policy == ConflictPolicy::Register {
+        NewKind::Ordered
     } else {
-        create_plain_table(client, name, options, datacenters, tracking).await
+        return Err(CommandError::BadInput(OrderError::Policy.to_string()));
     };
-    Ok(created?)
+    let table = NewTable::new(name, kind, options).in_datacenters(datacenters).tracked(feed);
+    Ok(create_table(client, table).await?)
 }
 
 /// Returns the message for a table that was created with the options `wanted`, or existed already. An existing table

@@ -49,13 +49,7 @@ pub(super) fn check_work(work: &Work, key: &Key, table: &Table) -> Result<(), Fa
 }
 
 fn takes_no_keys(table: &Table) -> Failure {
-    if table.has_volumes {
-        return invalid(format!("{} holds only volumes: use `quoit volume`", table.name));
-    }
-    invalid(format!(
-        "{} is a bucket, and holds only objects: use `quoit cp` and `quoit rm`",
-        table.name
-    ))
+    invalid(table.refusal_of_keys().expect("its values name data"))
 }
 
 fn invalid(reason: String) -> Failure {

@@ -211,7 +211,8 @@ impl DueJob {
 
 /// Whether keys of a table can be due.
 fn has_due_keys(table: &Table, record: &ClusterRecord) -> bool {
-    let tracking = table.owner.and_then(|owner| record.table_by_id(owner)?.tracking.as_ref());
+    let tracking =
+        table.kind().owner().and_then(|owner| record.table_by_id(owner)?.tracking.as_ref());
     table.tracking.is_some()
         || table.has_transactions()
         || tracking.is_some_and(|tracking| tracking.log == table.id)

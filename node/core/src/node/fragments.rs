@@ -37,7 +37,7 @@ impl NodeCore {
         let token = record.token(&check.key.partition);
         let vnode = record.vnodes.vnode_of(token);
         if let Some(table) = record.table_by_id(check.table)
-            && let Some(seat) = table.seat.filter(|_| self.cluster.has(vnode))
+            && let Some(seat) = table.kind().seat().filter(|_| self.cluster.has(vnode))
             && let Ok(key) = StoredKey::new(token, table.id, &check.key.partition, &check.key.sort)
         {
             let (placement, policy) = (table.placement(), ConflictPolicy::Latest);

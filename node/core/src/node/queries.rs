@@ -59,7 +59,7 @@ impl NodeCore {
         let until = HybridTime::at(WallTime(agreed_ms.saturating_sub(SHEDDING_BEHIND_MS)));
         // Rounds need the expired values of tracked and of hidden `register` tables.
         let tables = record.tables.iter().filter(|table| {
-            let is_plain = table.tracking.is_none() && table.owner.is_none();
+            let is_plain = table.tracking.is_none() && !table.is_hidden();
             (is_plain || table.options.policy != ConflictPolicy::Register)
                 && table.schema.as_ref().is_none_or(|schema| !schema.needs_expiry_pass())
         });

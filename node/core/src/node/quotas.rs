@@ -37,7 +37,7 @@ impl NodeCore {
         for (step, (table, _)) in steps.iter_mut().enumerate() {
             let Some(owner) = record.table_or_owner(*table) else { continue };
             let is_bookkeeping =
-                if *table == owner.id { owner.has_volumes } else { only_notes(message) };
+                if *table == owner.id { owner.facts().is_bookkeeping } else { only_notes(message) };
             *table = account_of(*table, owner);
             let refusal = match throttles.is_closed(owner, now.instant)
                 && stores(message, step)

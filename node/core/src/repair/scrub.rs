@@ -295,7 +295,12 @@ impl Scrub {
             entries_max: STEP_ENTRIES,
             bytes_max: if is_busy { BUSY_STEP_BYTES } else { STEP_BYTES },
             unwanted: unwanted(record, turn.cluster, &leftover_vnodes.to_delete),
-            listed: record.tables.iter().filter(|it| it.seat.is_some()).map(|it| it.id).collect(),
+            listed: record
+                .tables
+                .iter()
+                .filter(|it| it.kind().seat().is_some())
+                .map(|it| it.id)
+                .collect(),
         };
         self.is_reading = true;
         turn.outbox.ask_storage_for_core(CoreTask::Scrub, StorageRequest::Scrub(Box::new(step)));

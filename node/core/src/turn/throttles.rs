@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::ClientResponse;
 use quoit_protocol::quota::UNIT_BYTES;
+use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, Companion, Epoch, NodeId, Placement, Table, TableId};
 
 use crate::cluster::{ClientRequestId, Cluster};
@@ -65,7 +66,7 @@ impl Throttles {
                     Bucket { units_per_second: rate as f64 * *share, owed, at: now },
                 );
             };
-            if table.has_volumes {
+            if table.kind() == TableKind::Volumes {
                 open(Companion::Pieces.of(table.id), rate.get());
                 open(table.id, rate.get().max(CUTS_RATE_MIN));
             } else {
@@ -82,9 +83,9 @@ impl Throttles {
 
     /// Whether a table takes no more data.
     pub(crate) fn is_closed(&self, table: &Table, now: Instant) -> bool {
-        self.full_since
-            .get(&table.id)
-            .is_some_and(|since| !table.has_volumes || now.ms_since(*since) >= VOLUME_GRACE_MS)
+        self.full_since.get(&table.id).is_some_and(|since| {
+            table.kind() != TableKind::Volumes || now.ms_since(*since) >= VOLUME_GRACE_MS
+        })
     }
 
     /// How long a table must pause before its next request, in milliseconds; `None` if it need not.

@@ -1,6 +1,7 @@
 //! The options of a table with a schema, in the requests that create and alter tables.
 
-use quoit_admin::{NewItemTable, parse_key_attribute};
+use quoit_admin::{create_table, new_schema, parse_key_attribute};
+use quoit_client::TableSchema;
 use quoit_client::{SchemaKeys, TableChangeError, TableOptions};
 use serde_json::Value as Json;
 
@@ -31,12 +32,12 @@ impl SchemaOptions {
         self.key.is_some()
     }
 
-    /// The table with this full name and the default number of replicas; `None` if it is to have no schema.
-    pub(super) fn table(
+    /// The schema of the table with this full name; `None` if it is to have none.
+    pub(super) fn schema(
         self,
         name: &str,
         options: &TableOptions,
-    ) -> Result<Option<NewItemTable>, Problem> {
+    ) -> Result<Option<Box<TableSchema>>, Problem> {
         let Some(key) = &self.key else {
             return match self.sort.is_some() || self.ttl_attribute.is_some() {
                 true => Err(impossible(
@@ -47,10 +48,9 @@ impl SchemaOptions {
         };
         let sort = self.sort.as_deref().map(parse_key_attribute).transpose()?;
         let keys = SchemaKeys { partition: parse_key_attribute(key)?, sort };
-        NewItemTable::check_options(options)?;
-        let table = NewItemTable::new(name, keys, self.ttl_attribute);
-        table.schema.check(&quoit_admin::stored_name(name)).map_err(TableChangeError::Schema)?;
-        Ok(Some(table))
+        let schema = new_schema(name, keys, self.ttl_attribute, options)?;
+        schema.check(&quoit_admin::stored_name(name)).map_err(TableChangeError::Schema)?;
+        Ok(Some(schema))
     }
 }
 

@@ -176,7 +176,8 @@ impl World {
 
 impl Role {
     fn of(record: &ClusterRecord, table: &Table, key: &StoredKey) -> Self {
-        let Some(owner) = table.owner.filter(|_| record.companion(table.id).is_none()) else {
+        let Some(owner) = table.kind().owner().filter(|_| record.companion(table.id).is_none())
+        else {
             return Self::Item;
         };
         if record.is_of_decisions(table) {

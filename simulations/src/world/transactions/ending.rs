@@ -72,7 +72,7 @@ impl World {
         let stuck = self.stuck_tables();
         let can_end = |table: &&Table| {
             self.tables
-                .number_of(table.owner.unwrap_or(table.id))
+                .number_of(table.kind().owner().unwrap_or(table.id))
                 .is_some_and(|number| !stuck.contains(&number))
         };
         let tables =

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::schema::SchemaRefusal;
+use quoit_ring::TableKind;
 use quoit_ring::layout::{widen, widen_for_code};
 use quoit_ring::{
     Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, Table,
@@ -117,12 +118,9 @@ impl NewTable {
             None if (table.is_ordered, table.is_bucket(), table.has_volumes)
                 != (self.is_ordered, self.bucket.is_some(), self.has_volumes) =>
             {
-                let kind = match (table.is_bucket(), table.is_ordered) {
-                    (true, _) => "a bucket",
-                    (false, true) => "an ordered table",
-                    _ if table.has_volumes => "a table of volumes",
-                    _ if self.has_volumes => "an ordinary table",
-                    (false, false) => "a table that is not ordered",
+                let kind = match table.kind() {
+                    TableKind::Plain if self.has_volumes => "an ordinary table",
+                    kind => kind.facts().noun,
                 };
                 let name = &table.name;
                 ChangeResult::Invalid(format!(

@@ -80,7 +80,7 @@ impl DamagedKeys {
     pub(super) fn lost<'a>(&self, cluster: &'a Cluster) -> Vec<(StoredKey, &'a Table)> {
         let lost = |key: &StoredKey| {
             let record = cluster.consensus.current()?;
-            let table = record.table_by_id(key.table()).filter(|it| it.seat.is_none())?;
+            let table = record.table_by_id(key.table()).filter(|it| it.kind().seat().is_none())?;
             let replicas = record.primaries(record.vnodes.vnode_of(key.token()), table.placement());
             replicas.eq([cluster.own()]).then(|| (key.clone(), table))
         };

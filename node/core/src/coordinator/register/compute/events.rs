@@ -47,7 +47,8 @@ impl<'a> Bookkeeping<'a> {
         if record.is_of_decisions(table) {
             return Self::Decision { is_retired: record.is_retired(table) };
         }
-        let tracking = table.owner.and_then(|owner| record.table_by_id(owner)?.tracking.as_ref());
+        let tracking =
+            table.kind().owner().and_then(|owner| record.table_by_id(owner)?.tracking.as_ref());
         let is_lane = sort.is_empty() && tracking.is_some_and(|tracking| tracking.log == table.id);
         if is_lane { Self::Lane } else { Self::None }
     }

@@ -1,0 +1,220 @@
+//! [`NewTable`] defines a table of any kind, and [`Client::create`] creates it.
+
+use std::sync::Arc;
+
+use quoit_protocol::TableChange;
+use quoit_ring::Code;
+
+use crate::tracking::TrackingChange;
+use crate::{
+    Client, ClusterRecord, ConflictPolicy, TableChangeError, TableKind, TableOptions, TableSchema,
+};
+
+/// N of a table with a schema, if the cluster has as many members.
+const REPLICATION: usize = 3;
+
+/// A table that is to be created.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct NewTable {
+    /// The name.
+    pub name: String,
+    /// What the table is to be.
+    pub kind: NewKind,
+    /// The options. All kinds but [`NewKind::Plain`] get the policy `register`, and [`NewKind::Items`] takes no options.
+    pub options: TableOptions,
+    /// The number of replicas in each datacenter. Unless it is empty, it replaces N.
+    pub datacenters: Vec<(String, u8)>,
+    /// The feed and the indexes that are active from the start.
+    pub tracking: Vec<TrackingChange>,
+}
+
+/// The [`TableKind`] of a new table, with what that kind needs.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum NewKind {
+    /// See [`Client::create_table`].
+    Plain,
+    /// See [`Client::create_table_with_schema`].
+    Items {
+        /// The schema. Its name replaces that of the table.
+        schema: Box<TableSchema>,
+        /// N. The default is 3, or the number of members if that is less.
+        replication: Option<u8>,
+    },
+    /// See [`Client::create_ordered_table`].
+    Ordered,
+    /// See [`Client::create_bucket`].
+    Bucket {
+        /// The grace period, in milliseconds.
+        grace_ms: u64,
+        /// The erasure code.
+        code: Option<Code>,
+    },
+    /// A table of volumes.
+    Volumes,
+}
+
+impl NewTable {
+    /// A table without a feed and indexes, with the same N in all datacenters.
+    pub fn new(name: &str, kind: NewKind, options: TableOptions) -> Self {
+        Self { name: name.to_owned(), kind, options, datacenters: Vec::new(), tracking: Vec::new() }
+    }
+
+    /// A table of the same kind as another one, which may be in another cluster.
+    pub fn like(name: &str, other: &quoit_ring::Table, options: TableOptions) -> Self {
+        let kind = match other.kind() {
+            TableKind::Plain | TableKind::Hidden { .. } => NewKind::Plain,
+            TableKind::Ordered => NewKind::Ordered,
+            TableKind::Volumes => NewKind::Volumes,
+            TableKind::Bucket => {
+                let bucket = other.as_bucket().expect("that is its kind");
+                NewKind::Bucket { grace_ms: bucket.grace_ms, code: bucket.code }
+            }
+            TableKind::Items => {
+                let mut schema = other.schema.as_deref().expect("that is its kind").clone();
+                schema.full_name = name.to_owned();
+                // This is another creation, so it gets an id of its own.
+                schema.created_by = (0, 0);
+                NewKind::Items { schema: Box::new(schema), replication: Some(options.replication) }
+            }
+        };
+        Self::new(name, kind, options)
+    }
+
+    /// Sets the number of replicas in each datacenter.
+    #[must_use]
+    pub fn in_datacenters(self, datacenters: impl Into<Vec<(String, u8)>>) -> Self {
+        Self { datacenters: datacenters.into(), ..self }
+    }
+
+    /// Sets the feed and the indexes.
+    #[must_use]
+    pub fn tracked(self, tracking: impl IntoIterator<Item = TrackingChange>) -> Self {
+        Self { tracking: tracking.into_iter().collect(), ..self }
+    }
+
+    /// Derives N from the numbers of the datacenters, and leaves these as the nodes want them.
+    fn place(&mut self, record: &ClusterRecord) -> Result<(), TableChangeError> {
+        // Datacenters may have come or gone since a table was created. So the nodes compare the numbers of one that exists.
+        self.options.replication = match record.table(&self.name) {
+            Some(table) if record.is_separate() || table.has_replicas(&self.datacenters) => {
+                table.replicas_max()
+            }
+            _ => {
+                record
+                    .check_datacenters(&self.datacenters)
+                    .map_err(TableChangeError::Datacenters)?
+                    .0
+            }
+        };
+        if record.datacenters().len() == 1 && !record.is_separate() {
+            self.datacenters.clear();
+        }
+        Ok(())
+    }
+
+    /// The oldest message that suffices, so that nodes of earlier releases create all tables that they know.
+    fn into_change(self, record: &ClusterRecord) -> Result<TableChange, TableChangeError> {
+        let Self { name, kind, options, datacenters, tracking } = self;
+        options.check(&name, record.members.len()).map_err(TableChangeError::Options)?;
+        let since = record.epoch;
+        Ok(match kind {
+            NewKind::Plain if !tracking.is_empty() => {
+                TableChange::CreateTracked { name, options, datacenters, tracking }
+            }
+            NewKind::Plain if datacenters.is_empty() => TableChange::Create { name, options },
+            NewKind::Plain => TableChange::CreatePlaced { name, options, datacenters },
+            NewKind::Items { schema, .. } => TableChange::CreateWithSchema {
+                name,
+                options,
+                datacenters,
+                schema,
+                tracking,
+                since,
+            },
+            NewKind::Ordered => TableChange::CreateOrdered {
+                name,
+                options,
+                datacenters,
+                tracking,
+                grace_ms: None,
+                code: None,
+                since,
+            },
+            NewKind::Bucket { grace_ms, code } => TableChange::CreateOrdered {
+                name,
+                options,
+                datacenters,
+                tracking,
+                grace_ms: Some(grace_ms),
+                code,
+                since,
+            },
+            NewKind::Volumes if tracking.is_empty() => {
+                TableChange::CreateForVolumes { name, options, datacenters, since }
+            }
+            NewKind::Volumes => {
+                return Err(TableChangeError::Refused {
+                    code: crate::FailureCode::Invalid,
+                    message: quoit_ring::OrderError::VolumeOption.to_string(),
+                    trail: crate::Trail::default(),
+                });
+            }
+        })
+    }
+}
+
+impl Client {
+    /// Creates a table of any kind. If such a table exists, nothing changes; but see [`Client::create_table_with_schema`].
+    ///
+    /// # Errors
+    /// See [`TableChangeError`].
+    pub async fn create(
+        &self,
+        mut table: NewTable,
+    ) -> Result<Arc<ClusterRecord>, TableChangeError> {
+        if let NewKind::Items { schema, replication } = &mut table.kind {
+            table.name = TableSchema::table_name(&schema.full_name);
+            schema.check(&table.name).map_err(TableChangeError::Schema)?;
+            if schema.created_by == (0, 0) {
+                schema.created_by = self.runtime().new_id();
+            }
+            let replication = match replication {
+                Some(replication) => *replication,
+                None => self.default_replication().await,
+            };
+            table.options = TableOptions { replication, ..TableOptions::default() };
+        }
+        if table.kind != NewKind::Plain {
+            table.options.policy = ConflictPolicy::Register;
+        }
+        let record = self.record();
+        if !table.datacenters.is_empty() {
+            table.place(&record)?;
+        }
+        self.change_tables(&table.name.clone(), table.into_change(&record)?).await
+    }
+
+    /// The numbers of a caller that must name all datacenters, so that none at all is a mistake too.
+    pub(crate) fn named_numbers(
+        &self,
+        replicas: impl IntoIterator<Item = (impl Into<String>, u8)>,
+    ) -> Result<Vec<(String, u8)>, TableChangeError> {
+        let numbers =
+            Vec::from_iter(replicas.into_iter().map(|(name, count)| (name.into(), count)));
+        if numbers.is_empty() {
+            self.record().check_datacenters(&numbers).map_err(TableChangeError::Datacenters)?;
+        }
+        Ok(numbers)
+    }
+
+    /// The number of members may have grown since this client has last heard of it, and N can never be raised.
+    async fn default_replication(&self) -> u8 {
+        let mut record = self.record();
+        if record.members.len() < REPLICATION {
+            record = self.refresh_record().await.unwrap_or(record);
+        }
+        u8::try_from(record.members.len().min(REPLICATION)).expect("a small number")
+    }
+}
