@@ -120,6 +120,9 @@ pub(crate) fn microseconds(duration: Duration) -> u64 {
 /// Maximum timeout. Longer ones are shortened to it, so that adding one to the time cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+// A runtime has no state that a panic could leave half changed. Programs may pass a client to `catch_unwind`.
+impl std::panic::RefUnwindSafe for DriverHandle {}
+
 impl Ended {
     /// The end of an operation, as the session has reported it.
     pub fn new(outcome: Result<Answer, OperationError>, service: Service, took: Duration) -> Self {
@@ -259,6 +262,12 @@ impl Client {
             profile,
             Arc::default(),
         ))
+    }
+
+    /// A handle for a table of any record.
+    #[doc(hidden)]
+    pub fn table_of(&self, definition: &quoit_ring::Table) -> Table {
+        Table::new(Arc::clone(&self.driver), definition.clone(), self.driver.profile.clone())
     }
 
     /// The source of time, tasks and randomness.
@@ -475,9 +484,7 @@ impl Client {
             record = self.refresh_record().await.map_err(TableError::Record)?;
         }
         match record.table(name) {
-            Some(table) => {
-                Ok(Table::new(Arc::clone(&self.driver), table.clone(), self.driver.profile.clone()))
-            }
+            Some(table) => Ok(self.table_of(table)),
             None => Err(TableError::Unknown {
                 name: name.to_owned(),
                 known: record.tables.iter().map(|table| table.name.clone()).collect(),

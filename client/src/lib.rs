@@ -104,6 +104,7 @@ pub use error::{ReadError, StatusError, TableChangeError, TableError, WriteError
 pub use pages::{Item, Pages, ScanRange};
 #[doc(inline)]
 pub use quoit_items as items;
+pub use quoit_protocol::status::JobStatus;
 pub use quoit_protocol::{Cause, Class};
 #[doc(hidden)]
 pub use quoit_quic::{NameResolver, ResolveError};

@@ -4,6 +4,7 @@
 //! earlier epoch, or until the nodes that could make one have lost their lease.
 
 pub(crate) mod expiry_pass;
+mod lifecycle;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +20,9 @@ use quoit_protocol::{ClientRequest, FailureCode};
 use quoit_ring::{ClusterRecord, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request, Trail, own_refusal};
 
+pub use self::expiry_pass::ExpiryPass;
+pub use self::lifecycle::{LifecycleRule, ObjectEnd};
 use crate::objects::Objects;
-pub use crate::rules::expiry_pass::ExpiryPass;
 use crate::runtime::unless;
 use crate::{Client, Table, TableChangeError};
 

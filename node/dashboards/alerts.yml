@@ -120,6 +120,13 @@ groups:
         annotations:
           summary: "the table with the id {{ $labels.table_id }} has reached its quota, and refuses data"
           action: "quoit status names it: delete data, or raise its --max-bytes"
+      - alert: QuoitJobFails
+        expr: quoit_failing_jobs > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} background jobs of {{ $labels.instance }} keep failing"
+          action: "quoit jobs shows their errors"
       - alert: QuoitClockOffset
         expr: abs(quoit_clock_offset_seconds) > 1
         for: 10m

@@ -16,7 +16,7 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Store files and disks", &["buckets", "cp", "volume"]),
     ("Copy and back up data", &["import", "export", "snapshot", "backup", "restore"]),
-    ("Watch and measure", &["status", "top", "ring", "durability", "bench"]),
+    ("Watch and measure", &["status", "top", "jobs", "ring", "durability", "bench"]),
     (
         "Change members",
         &[

@@ -14,6 +14,7 @@ use quoit_gateway::{
 use quoit_http::{Api, ApiSettings};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::access::Access;
+use quoit_ring::{ClusterRecord, TableId};
 use quoit_ring::{Epoch, Member, NodeId, WallTime};
 use quoit_s3::S3;
 use quoit_server::audit::{AuditLog, AuditOutcome, Entry, Via};
@@ -23,6 +24,7 @@ use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::{RULES_UNKNOWN, RecordedRules};
 use quoit_server::telemetry::{self, Served, ServedCall, Telemetry};
+use quoit_workers::Supervisor;
 
 use crate::config::Config;
 use crate::credentials::read_credentials;
@@ -39,7 +41,7 @@ pub(crate) fn open_http(
 ) -> Result<(HttpServer, Endpoints), HttpError> {
     let cluster = cluster_settings(config, advertise);
     let rules = config.access.rules(config.is_local());
-    let endpoints = Endpoints::of(config, &host.metrics);
+    let endpoints = Endpoints::of(config, &host);
     Ok((
         HttpServer::open(config.gateway(), cluster, own, &rules, secret, Arc::new(host))?,
         endpoints,
@@ -59,11 +61,12 @@ pub(crate) fn start_idle_http(
         rules: RecordedRules::default(),
         audit: AuditLog::default(),
         telemetry: Telemetry::default(),
+        supervisor: Arc::default(),
     });
     let gateway = GatewaySettings { connects_at_once: false, ..config.gateway() };
     let cluster = cluster_settings(config, config.node.advertise.unresolved());
     let (own, rules) = (read_credentials(config)?, config.access.rules(config.is_local()));
-    let endpoints = Idle(Endpoints::of(config, &host.metrics));
+    let endpoints = Idle(Endpoints::of(config, &host));
     Ok(HttpServer::open(gateway, cluster, &own, &rules, None, host)?.start(endpoints)?)
 }
 
@@ -103,22 +106,21 @@ pub(crate) struct Endpoints {
 }
 
 impl Endpoints {
-    fn of(config: &Config, metrics: &Arc<Metrics>) -> Self {
+    fn of(config: &Config, host: &NodeHost) -> Self {
         let settings = ApiSettings { data: config.http.data, page: config.http.page };
-        Self::new(config.node.id, settings, config.s3.domain.clone(), metrics)
+        Self::new(config.node.id, settings, config.s3.domain.clone(), host)
     }
 
-    fn new(
-        node: NodeId,
-        settings: ApiSettings,
-        domain: Option<String>,
-        metrics: &Arc<Metrics>,
-    ) -> Self {
+    fn new(node: NodeId, settings: ApiSettings, domain: Option<String>, host: &NodeHost) -> Self {
         Self {
             api: Api::new(node, settings),
             dynamodb: DynamoDb::new(node, settings.data),
             s3: S3::new(node, domain),
-            workers: Workers::new(node, Arc::clone(metrics)),
+            workers: Workers {
+                node,
+                metrics: host.metrics.clone(),
+                supervisor: host.supervisor.clone(),
+            },
         }
     }
 }
@@ -148,7 +150,7 @@ impl Endpoint for Endpoints {
 }
 
 /// The parts of the server that the gateway uses.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct NodeHost {
     pub(crate) clock: Clock,
     pub(crate) health: Arc<NodeHealth>,
@@ -157,6 +159,7 @@ pub(crate) struct NodeHost {
     pub(crate) rules: RecordedRules,
     pub(crate) audit: AuditLog,
     pub(crate) telemetry: Telemetry,
+    pub(crate) supervisor: Arc<Supervisor>,
 }
 
 impl Host for NodeHost {
@@ -207,6 +210,10 @@ impl Host for NodeHost {
         });
     }
 
+    fn hasten_jobs(&self, table: TableId) {
+        self.supervisor.hasten(table);
+    }
+
     fn exports_spans(&self) -> bool {
         self.telemetry.is_on()
     }
@@ -233,7 +240,8 @@ impl RecordFollower for GatewayFollower {
         self.0.set_members(members);
     }
 
-    fn set_epoch(&self, epoch: Epoch, needs_workers: bool) {
+    fn set_epoch(&self, epoch: Epoch, record: Option<&ClusterRecord>) {
+        let needs_workers = record.is_some_and(|it| quoit_workers::wanted(it).next().is_some());
         self.0.set_epoch(epoch, needs_workers);
     }
 
@@ -287,17 +295,14 @@ pub(crate) mod tests {
             rules: RecordedRules::default(),
             audit: AuditLog::default(),
             telemetry: Telemetry::default(),
+            supervisor: Arc::default(),
         };
         let (own, rules) = Default::default();
-        let server = HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host))?;
+        let server =
+            HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host.clone()))?;
         Ok((
             server,
-            Endpoints::new(
-                NodeId(1),
-                ApiSettings { data: false, page: false },
-                None,
-                &Metrics::new(),
-            ),
+            Endpoints::new(NodeId(1), ApiSettings { data: false, page: false }, None, &host),
         ))
     }
 

@@ -15,29 +15,26 @@ mod parts;
 mod place;
 mod shards;
 mod split;
+mod start;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_gateway::{Authentication, HttpError};
+use quoit_gateway::{Authentication, HttpError, HttpThread};
 use quoit_ring::{ClusterRecord, ShardCount, ShardId, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
 use quoit_server::directories::Directories;
-use quoit_server::event_loop::{self, Backups, EventLoop, MemberParts, RecordFollower};
-use quoit_server::file_rules::FileRules;
 use quoit_server::health::NodeHealth;
 use quoit_server::metrics::Metrics;
 use quoit_server::recorded_rules::RecordedRules;
 use quoit_server::service_manager::ServiceManager;
-use quoit_server::shards::{Ending, Shards};
-use quoit_server::snapshots::SnapshotService;
+use quoit_server::shards::Ending;
 use quoit_server::telemetry::Telemetry;
 use quoit_server::transport::{TransportError, check_material};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 pub use crate::disks::DisksError;
@@ -48,25 +45,19 @@ pub use join::{JoinClusterError, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};
-use crate::credentials::{expiry_times, read_credentials, token_secret};
-use crate::descriptors::Descriptors;
+use crate::credentials::{read_credentials, token_secret};
 use crate::disks::DataDirectories;
-use crate::endpoints::{GatewayFollower, NodeHost, open_http};
+use crate::endpoints::NodeHost;
 use crate::log::LogLevel;
 use crate::reload::{self, CredentialWatch, Reloader};
-use crate::relocation;
 use crate::shard_folders::ShardFolders;
 use crate::stop::{StopReason, StopSignals};
-use backups::ServedBackups;
-use data::{Data, has_record, open_data, stored_record};
+use data::{Data, open_data};
 pub(crate) use directory::check_rights;
-use disks::DiskService;
-use join::Candidate;
-use lobby::{Notices, Prepared};
+use lobby::Prepared;
 pub(crate) use parts::random;
-use parts::start_gossip;
-use shards::{Port, Worker};
-use split::{Ports, SplitCheck};
+use shards::Port;
+use start::{Loops, Services, Start};
 
 /// The status of a node until its data directory is open.
 const RECOVERING: &str = "recovering: opening the tables and replaying the log";
@@ -187,9 +178,7 @@ async fn run_node(
     service: &Arc<ServiceManager>,
     signals: &mut StopSignals,
 ) -> Result<Ended, ServeError> {
-    let Prepared { config, place, mut joined } = prepared;
-    let health = NodeHealth::new();
-    let metrics = Metrics::new();
+    let Prepared { config, place, joined } = prepared;
     // Before the files are read, so that no change is missed.
     let watch = CredentialWatch::new(&config);
     let tls = read_credentials(&config)?;
@@ -198,192 +187,58 @@ async fn run_node(
     else {
         return Ok(Ended::As(Standing::Member));
     };
-    let mut directories = directories?;
+    let directories = directories?;
     let audit = AuditLog::open(&config.audit_in(directories.home().0))?;
+    let metrics = Metrics::new();
     // `_export` sends the last spans when it is dropped. Declared early, it is dropped after everything that makes
     // spans.
     let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
         .map_err(ServeError::System)?;
-    let recorded_rules = RecordedRules::default();
-    let secret = token_secret(&config)?;
     let host = NodeHost {
-        clock: clock.clone(),
-        health: health.clone(),
-        metrics: metrics.clone(),
-        rules: recorded_rules.clone(),
-        audit: audit.clone(),
-        telemetry: telemetry.clone(),
+        clock,
+        health: NodeHealth::new(),
+        metrics,
+        rules: RecordedRules::default(),
+        audit,
+        telemetry,
+        supervisor: Arc::default(),
     };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
-    let (http, endpoints) = open_http(&config, place.advertise, &tls, secret.clone(), host)?;
-    let (gateway, authentication) = (http.identity(), http.authentication());
-    metrics.set_certificates(expiry_times(&config, &tls));
-    let http = http.start(endpoints)?;
-    let (stopper, stop) = watch::channel(false);
-
-    let rules = config.access.rules(config.is_local());
-    let files = Arc::new(FileRules::new(
-        &config.access,
-        secret,
-        config.http.data,
-        rules,
-        &tls,
-        authentication.borrow().tokens(),
-    ));
-    let (file_rules_changed, file_rules) = watch::channel(Arc::clone(&files));
-    let notices = Notices::new(&health, service);
-    let may_join = !config.cluster.contacts.is_empty() && joined.is_none();
-    let candidate = may_join.then(|| Candidate::new(&config, &tls, files, &clock, &notices));
-    let client = quoit_gateway::client_builder(config.cluster.id, &tls);
+    let (start, http) = Start::with_http(&config, place, &tls, host, service)?;
     let first = Port::open(&config, (place.listen, ShardId::WHOLE), &tls, Handle::current())?;
-    // Until this node serves, HTTP reaches the cluster through the other members.
-    let follow_rules = |record: &ClusterRecord| {
-        if recorded_rules.follow(record, false) {
-            gateway.reconnect();
-        }
-    };
-    if let Some(candidate) = candidate
-        && !has_record(&config, &clock, &mut directories)?
-    {
-        let joining = until_stopped(candidate.join(follow_rules), service, signals, &audit);
-        let Some(record) = joining.await else { return Ok(Ended::As(Standing::Member)) };
-        joined = Some(record?);
-    }
-    service.status(RECOVERING);
-    health.set_unready(vec![RECOVERING.to_owned()]);
-    let stored = stored_record(&directories);
-    if let Some(record) = stored.as_ref().or(joined.as_ref()) {
-        follow_rules(record);
-    }
-    let home = directories.home().1.clone();
-    let relocation = relocation::check(&config, stored.as_ref(), client, home).await?;
-    let recorded = stored.map_or_else(Vec::new, |record| record.members);
-    gateway.set_members(&relocation.members(&recorded));
-    let opening = recover(&config, clock.clone(), directories, joined);
-    let Some(data) = until_stopped(opening, service, signals, &audit).await else {
+    let opening = start.open_data(directories, joined);
+    let Some(opened) = until_stopped(opening, service, signals, &start.host.audit).await else {
         return Ok(Ended::As(Standing::Member));
     };
-    let data = data?;
-    let must_be_new = mounts::must_be_new(&data, &health);
-    let Data { identity, directories, shards: stores } = data;
-    let (count, home) = (stores[0].shard.count(), directories.home().0.to_owned());
-    Descriptors::of_process().warn(count, config.http.connections_max);
-    let running_directories = Arc::new(directories.running(config.node.id, count));
-    let (gossip, gossip_events, to_gossip) =
-        start_gossip(&config, place, &first.transport, identity.generation()).await?;
-    let gossip_end = gossip.stopped();
-    let reserved =
-        shards::ports_of_members(&config, stores[0].recovered.record.record.as_ref(), place);
-    let ports = first.open_further(&config, (place.listen, count), &tls, &reserved)?;
-    let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
-    let tables = stores.iter().map(|store| Arc::downgrade(&store.tables)).collect();
-    let start = |store| Worker::start(&config, &identity, store, (&clock, &metrics));
-    let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();
-    let mut workers = workers.map_err(ServeError::System)?;
-    if must_be_new {
-        workers.iter_mut().for_each(|worker| worker.core.expect_to_be_new());
-    }
-    let (answered, snapshot_answers) = mpsc::unbounded_channel();
-    let snapshots = SnapshotService::new(
-        &config.snapshot_directory_in(&home),
-        config.node.id,
-        config.storage.durability,
-        (workers.iter().map(|it| it.storage.freezer()).collect(), running_directories.clone()),
-        clock.clone(),
-        answered.clone(),
-    );
-    let (own, all) = ((config.node.id, identity.boot_count), running_directories.clone());
-    let further = transports.iter().skip(1).flat_map(|it| it.local_address()).map(|it| it.port());
-    let taken = Ports { listen: place.listen, own: further.collect(), reserved };
-    let split = SplitCheck {
-        source: options.source.clone(),
-        config: config.clone(),
-        ports: taken,
-        tables,
-        gateway: gateway.clone(),
-    };
-    let disk_service = DiskService::new(own, (directories, count), all, snapshots.clone(), split);
-    let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
-    tokio::spawn(disk_service.clone().answer_all(questions, answered));
-    let backups = backups::service(&config, &home, snapshots.clone(), clock.clone());
-    let served_backups: Arc<dyn Backups> = Arc::new(ServedBackups(backups.clone()));
-    let follower: Arc<dyn RecordFollower> = Arc::new(GatewayFollower(gateway.clone()));
-    let (limits_changed, limits) = watch::channel(config.limits.of_requests());
-    let (refusal, reload_refusal) = watch::channel(None);
-    let (shards, queues) = Shards::new(&transports);
-    let mut member = Some(MemberParts { snapshot_answers, gossip, gossip_events, to_gossip });
-    // Spawn the event loops. To wake the main future of a runtime costs a system call; to wake a task does not.
-    let mut loops = JoinSet::new();
-    for ((worker, port), post) in workers.into_iter().zip(ports).zip(queues) {
-        let event_loop = EventLoop::new(event_loop::Parts {
-            core: worker.core,
-            clock: clock.clone(),
-            transport: port.transport,
-            inbound: port.inbound,
-            storage: worker.storage,
-            answers: worker.answers,
-            snapshots: snapshots.clone(),
-            backups: served_backups.clone(),
-            member: member.take(),
-            shards: shards.clone(),
-            post,
-            health: health.clone(),
-            follower: follower.clone(),
-            metrics: metrics.clone(),
-            telemetry: telemetry.clone(),
-            service: service.clone(),
-            limits: limits.clone(),
-            reload_refusal: reload_refusal.clone(),
-            stop: stop.clone(),
-            file_rules: file_rules.clone(),
-            recorded_rules: recorded_rules.clone(),
-            node: config.node.id,
-            advertise: place.advertise,
-            distance: port.distance,
-            initial_members: config.cluster.members.clone(),
-            initial_names: config.cluster.names.clone(),
-            contacts: config.cluster.contacts.clone(),
-            relocation: relocation.clone(),
-            directories: running_directories.clone(),
-            disk_questions: disk_questions.clone(),
-            audit: audit.clone(),
-        });
-        loops.spawn_on(event_loop.run(), &port.thread);
-    }
-    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, shards = %count, "serving");
-    let may_be_balanced = config.http.data && config.node.name.is_some();
-    let reloader = Reloader {
-        source: options.source,
-        watch,
-        running: config,
-        log_level: options.log_level,
-        transports,
-        gateway,
-        authentication,
-        limits: limits_changed,
-        file_rules: file_rules_changed,
-        refusal,
-        backups,
-        metrics,
-        audit,
-    };
+    let (data, relocation) = opened?;
+    let (services, loops) = start.begin(data, first, &relocation, &options.source).await?;
+    tracing::info!(node = %config.node.id, cluster = %config.cluster.id, address = %place.listen, shards = %services.transports.len(), "serving");
+    let reloader = start.reloader(&services, options, watch);
+    watch_over(loops, &services, http, reloader, service, signals).await
+}
+
+/// Waits for whatever ends a node that serves, and stops its parts in the right order.
+async fn watch_over(
+    Loops { loops, shards, stopper, gossip_end }: Loops,
+    services: &Services,
+    http: HttpThread,
+    reloader: Reloader,
+    service: &ServiceManager,
+    signals: &mut StopSignals,
+) -> Result<Ended, ServeError> {
+    let directories = &services.directories;
+    let may_be_balanced = reloader.running.http.data && reloader.running.node.name.is_some();
     let mut running = std::pin::pin!(ended(loops));
     // A node that starts again drops its gossip, and does not leave it.
     let gossip_end = async {
         let end = gossip_end.await;
         end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })
     };
-    let wants_restart = async {
-        tokio::select! {
-            () = disk_service.wants_restart() => {}
-            () = running_directories.wants_restart() => {}
-        }
-    };
     tokio::select! {
         mut standing = &mut running => {
             if let Some(Ending::Split(count)) = shards.ending() {
                 let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop()).await;
-                want_split(&running_directories, count)?;
+                want_split(directories, count)?;
                 return Ok(Ended::ToStartAgain);
             }
             if standing == Standing::Left && may_be_balanced {
@@ -398,7 +253,7 @@ async fn run_node(
             return Ok(if awaits_disks { Ended::ToAwaitDisks } else { Ended::As(standing) });
         }
         () = wait_for_stop(signals, reloader, service) => {}
-        () = wants_restart => {
+        () = services.wants_restart() => {
             tokio::select! {
                 () = http.stop() => shards.end(Ending::Restart),
                 _ = &mut running => return Ok(Ended::ToStartAgain),
@@ -407,7 +262,7 @@ async fn run_node(
             return Ok(Ended::ToStartAgain);
         }
         // Stop at once: an orderly stop would go on acknowledging writes.
-        lost = disks::watch(running_directories.clone()) => return Err(lost.into()),
+        lost = disks::watch(directories.clone()) => return Err(lost.into()),
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
         Err(error) = gossip_end => {

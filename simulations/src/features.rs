@@ -6,6 +6,7 @@
 //!
 //! A new feature of the product gets a variant here, and a part in `plan/wide`.
 
+mod acts;
 mod pairs;
 
 use quoit_ring::{ConflictPolicy, Level};
@@ -175,7 +176,9 @@ impl Feature {
             Self::OwnNumbers => {
                 datacenters.is_some_and(|it| it.numbers.iter().any(|it| !it.is_empty()))
             }
-            Self::OtherLevels => has_other_levels(schedule),
+            Self::OtherLevels => {
+                (0..schedule.tables.len()).any(|at| has_other_levels(schedule, at))
+            }
             Self::Sloppy => table(|it| it.sloppy),
             Self::Expiry => table(|it| it.ttl_ms.is_some()),
             Self::Periodic => schedule.periodic_ms > 0,
@@ -321,15 +324,15 @@ fn initial_datacenters(schedule: &Schedule) -> u32 {
     schedule.datacenters.as_ref().map_or(1, |it| it.of(last) + 1)
 }
 
-fn has_other_levels(schedule: &Schedule) -> bool {
+fn has_other_levels(schedule: &Schedule, position: usize) -> bool {
     let Some(datacenters) = &schedule.datacenters else {
-        let majority = |table: &Table| table.replication / 2 + 1;
-        return schedule
-            .tables
-            .iter()
-            .any(|it| (it.read, it.write) != (majority(it), majority(it)));
+        let table = &schedule.tables[position];
+        return [table.read, table.write] != [table.replication / 2 + 1; 2];
     };
     let is_majority =
         |level| matches!(level, Level::LocalQuorum | Level::Quorum | Level::EachQuorum);
-    datacenters.levels.iter().any(|it| !is_majority(it.read) || !is_majority(it.write))
+    datacenters
+        .levels
+        .get(position)
+        .is_some_and(|it| !is_majority(it.read) || !is_majority(it.write))
 }

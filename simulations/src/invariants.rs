@@ -152,6 +152,9 @@ pub(crate) struct Checks {
     pub(crate) stopped: Verdict,
     pub(crate) objects: objects::ObjectChecks,
     pub(crate) quotas: Verdict,
+    pub(crate) jobs: Verdict,
+    pub(crate) rules: Verdict,
+    pub(crate) limits: Verdict,
     pub(crate) volumes: volumes::VolumeChecks,
 }
 
@@ -205,12 +208,15 @@ impl Checks {
             stopped: Verdict::default(),
             objects: objects::ObjectChecks::default(),
             quotas: Verdict::default(),
+            jobs: Verdict::default(),
+            rules: Verdict::default(),
+            limits: Verdict::default(),
             volumes: Default::default(),
         }
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 62] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 65] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -302,6 +308,9 @@ impl Checks {
                 "a complete snapshot of the cluster has a prefix of each volume",
                 &self.volumes.backups,
             ),
+            (65, "after the faults, each background job finishes", &self.jobs),
+            (66, "a rule that has ended deletes nothing", &self.rules),
+            (67, "what is within the limits is stored and indexed", &self.limits),
         ]
     }
 

@@ -323,7 +323,7 @@ fn play_batch(options: &RunOptions, seeds: u64) -> ExitCode {
             let report = run(&schedule, false);
             operations.fetch_add(report.tally.submitted, Ordering::Relaxed);
             let has = |feature: Feature| feature.has_occurred(&report);
-            pairs.lock().expect("no thread panics with the lock").add(has);
+            pairs.lock().expect("no thread panics with the lock").add(&schedule, has);
             if let Some(Violation { number, text }) = &report.violation {
                 if options.keep_going {
                     bar.suspend(|| println!("seed {seed}: invariant {number}: {text}"));

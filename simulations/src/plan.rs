@@ -33,7 +33,7 @@ pub use faults::{Fault, PlannedFault};
 pub use items::{ItemOperation, Items};
 pub use kinds::Kind;
 pub use levels::{Datacenters, Levels, Place};
-pub use members::{Command, Membership, PlannedCommand, Rescaled};
+pub use members::{Command, Membership, PlannedCommand, PlannedTable};
 pub use moments::{Moment, MoveFault, Role, Strike};
 pub use objects::{Delays, Guard, ObjectAction, ObjectOperation, Objects};
 pub use profile::Profile;
@@ -136,6 +136,28 @@ pub struct Extras {
     /// The rate of a table whose clients offer much more, in units a second.
     #[serde(default)]
     pub tenant_rate: Option<u64>,
+    /// The other tables that get a quota.
+    #[serde(default)]
+    pub limited: Vec<PlannedTable>,
+    /// Whether the nodes' jobs do all background work. Otherwise they run only for a table with a schema.
+    #[serde(default)]
+    pub has_jobs: bool,
+    /// Whether nodes are paused in the middle of their jobs.
+    #[serde(default)]
+    pub pauses_jobs: bool,
+    /// Whether a program goes to the limits of items, indexes and transactions, in a table of its own.
+    #[serde(default)]
+    pub has_limits: bool,
+}
+
+/// Time in which a job examines all keys of a table, in milliseconds.
+pub(crate) const PASS_MS: u64 = 8_000;
+
+impl Extras {
+    /// Whether any table has a feed or an index.
+    pub(crate) fn has_tracked_tables(&self) -> bool {
+        self.tracking.is_some() || self.has_limits
+    }
 }
 
 /// The numbers of shards in a run.
@@ -363,6 +385,20 @@ fn narrow(number: u64) -> u32 {
 }
 
 impl Schedule {
+    /// The tables that have planned operations.
+    pub(crate) fn all_tables(&self) -> Vec<PlannedTable> {
+        let Extras { items, objects, volumes, .. } = &self.extras;
+        let further = [
+            items.as_ref().map(|_| PlannedTable::Items),
+            objects.as_ref().map(|_| PlannedTable::Bucket),
+            volumes.as_ref().map(|_| PlannedTable::Volumes),
+        ];
+        (0..self.tables.len() as u32)
+            .map(PlannedTable::Table)
+            .chain(further.into_iter().flatten())
+            .collect()
+    }
+
     /// The schedule as Rust code for `tests/runs/scenarios.rs`, which imports the names.
     pub fn to_rust(&self) -> String {
         format!("{self:#?}").replace('[', "vec![")

@@ -26,6 +26,8 @@ pub struct Tally {
     pub transactions: BTreeMap<&'static str, u64>,
     /// Number of operations on the bucket and the ordered table, by outcome, and of the chores of their workers.
     pub objects: BTreeMap<&'static str, u64>,
+    /// Number of pauses of a node in the middle of a background job, by job.
+    pub paused_jobs: BTreeMap<&'static str, u64>,
     /// Number of faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Number of commands that the operator has begun, by kind.
@@ -143,6 +145,9 @@ impl fmt::Display for Report {
         }
         if schedule.extras.transactions.is_some() {
             write_counts(f, "transacted", &self.tally.transactions)?;
+        }
+        if !self.tally.paused_jobs.is_empty() {
+            write_counts(f, "pauses in jobs", &self.tally.paused_jobs)?;
         }
         if schedule.extras.objects.is_some() {
             write_counts(f, "objects", &self.tally.objects)?;

@@ -19,7 +19,9 @@
 //! - `transactions`: calls, their steps, and the states of intents and decisions;
 //! - `objects`: the bucket and the ordered table, their clients and workers;
 //! - `volumes`, `tenant`: the servers of volumes, and the clients of a table with a quota;
-//! - `tasks`, `companion_parts`: async functions in virtual time, and what snapshots have of buckets and volumes;
+//! - `tasks`: runs the client library and its users in virtual time;
+//! - `jobs`, `programs`: the nodes' background jobs, and programs that change their rules or go to the limits;
+//! - `parts`: the frozen stores of snapshots;
 //! - `access`, `bursts`: changes of the access rules, and requests that only keep nodes busy;
 //! - `directories`: data directories that fail;
 //! - `shards`: splits, and whether each shard keeps only its own keys;
@@ -38,7 +40,6 @@
 mod access;
 mod bursts;
 mod changes;
-mod companion_parts;
 mod conditions;
 mod copies;
 mod datacenters;
@@ -51,6 +52,7 @@ mod floors;
 mod hints;
 mod history;
 mod items;
+mod jobs;
 mod layout;
 mod learners;
 mod lists;
@@ -60,7 +62,9 @@ mod moments;
 mod moves;
 mod objects;
 mod operator;
+mod parts;
 mod processes;
+mod programs;
 mod quiet;
 mod recovery;
 mod removal;
@@ -126,6 +130,8 @@ pub(crate) struct World {
     volumes: volumes::VolumeUsers,
     tenant: tenant::Tenant,
     tasks: tasks::Tasks,
+    jobs: jobs::Jobs,
+    programs: programs::Programs,
     /// The decided states of `register` tables. Only runs with feeds, indexes or transactions follow them.
     decisions: Decisions,
     /// Conditional puts in progress, by operation number.
@@ -181,6 +187,8 @@ impl World {
             volumes: Default::default(),
             tenant: Default::default(),
             tasks: Default::default(),
+            jobs: Default::default(),
+            programs: Default::default(),
             decisions: Decisions::default(),
             conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),

@@ -103,6 +103,7 @@ pub use distrust::{Distrust, PlacementSet};
 pub use due::{DueKey, DueKeys, DueSearch};
 pub use flags::{FlagChange, FlagState};
 pub use flushed::{FlushedError, distrusting, trusting_nothing};
+pub use frozen::shards::FrozenShards;
 pub use frozen::{Frozen, FrozenRow, FrozenTrust, Known, Stream};
 pub use hints::{CountedHints, Hint, HintFigures, Hints};
 pub use labels::{LabelSearch, Mislabelled};

@@ -1,11 +1,8 @@
 //! Feeds in the commands and the HTTP API: their creation, their JSON and that of their events, and the scope of a watch.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use quoit_client::Key;
 use quoit_client::feed::{Event, EventKind, Scope};
-use quoit_client::tracking::TrackingChange;
-use quoit_client::{Client, ClusterRecord, Key, TableChangeError, TableOptions};
 use quoit_ring::Table;
 use serde_json::{Map, Value, json};
 

@@ -135,6 +135,7 @@ mod tests {
     fn status(id: u64, uptime_ms: u64, writes: u64) -> (NodeId, NodeStatus) {
         let counters = [table_counter(TableId(1), true), ring_part_counter(RING_PARTS - 1)];
         let status = NodeStatus {
+            jobs: Vec::new(),
             node: NodeId(id),
             state: "serving".into(),
             problems: Vec::new(),

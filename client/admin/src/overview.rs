@@ -183,6 +183,7 @@ impl ClusterOverview {
             "changes": self.view.changes_json(),
             "backups": self.view.backups().as_ref().map(BackupState::json),
             "tracked_tables": self.view.tracked_tables_json(),
+            "jobs": self.view.jobs_json(),
         })
     }
 

@@ -169,6 +169,7 @@ pub fn status(id: u64, down: &[u64]) -> NodeStatus {
         scrub: Default::default(),
         repair: None,
         activity: None,
+        jobs: Vec::new(),
         uptime_ms: 65_000,
         version: "0.1.0".into(),
         members: (1..=3).map(member).collect(),

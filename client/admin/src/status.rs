@@ -7,6 +7,7 @@ mod backups;
 mod cluster_view;
 mod datacenters;
 mod file_rules;
+mod jobs;
 mod placement;
 mod problems;
 mod shards;

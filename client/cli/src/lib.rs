@@ -39,6 +39,7 @@ mod import;
 mod index;
 mod interrupt;
 mod items;
+mod jobs;
 mod keys;
 pub mod members;
 mod order;
@@ -93,6 +94,7 @@ pub use import::{
 pub use index::IndexArguments;
 pub use interrupt::{is_signal_ignored, remove_when_interrupted};
 pub use items::{DeleteArguments, GetArguments, PutArguments, ScanArguments};
+pub use jobs::JobsArguments;
 pub use keys::KeysArguments;
 pub use members::{
     AlterArguments, ApplyArguments, CancelArguments, InitArguments, JoinArguments, LeaveArguments,
@@ -213,6 +215,7 @@ pub enum ClusterCommand {
     Durability(DurabilityArguments),
     Hints(HintsArguments),
     Scrub(ScrubArguments),
+    Jobs(JobsArguments),
     Repair(RepairArguments),
     Snapshot(SnapshotArguments),
     Init(InitArguments),
@@ -258,6 +261,7 @@ impl ClusterCommand {
             Self::Ring(arguments) => ring::show(&client, arguments, output).await,
             Self::Durability(arguments) => durability::show(&client, arguments, output).await,
             Self::Hints(arguments) => hints::show(&client, arguments, output).await,
+            Self::Jobs(arguments) => jobs::run(&client, arguments, output).await,
             Self::Scrub(arguments) => scrub::run(&client, arguments, output).await,
             Self::Repair(arguments) => repair::run(&client, arguments, output).await,
             Self::Snapshot(arguments) => snapshot::run(&client, arguments, output).await,

@@ -73,6 +73,8 @@ pub struct Worker {
     /// The time from which on the notes of uploads are read, in milliseconds.
     notes_from_ms: u64,
     ticks: u64,
+    /// The next virtual node of the pass, when its position was last read.
+    position: u32,
     /// The virtual nodes that the pass has left unfinished.
     retries: Retries<VnodeIndex>,
 }
@@ -123,12 +125,25 @@ impl Worker {
     pub fn new(directory: Directory, table: &quoit_ring::Table, counts: Arc<Counts>) -> Self {
         let bucket = (table.kind() == TableKind::Bucket)
             .then(|| Bucket::new(directory.clone(), table.code()));
-        Self { directory, bucket, counts, notes_from_ms: 0, ticks: 0, retries: Retries::default() }
+        Self {
+            directory,
+            bucket,
+            counts,
+            notes_from_ms: 0,
+            ticks: 0,
+            position: 0,
+            retries: Retries::default(),
+        }
     }
 
     /// Pause between two ticks, in milliseconds.
     pub fn tick_ms(&self) -> u64 {
         self.directory.tuning.tick_ms()
+    }
+
+    /// The number of virtual nodes that the present pass has examined.
+    pub fn position(&self) -> u32 {
+        self.position
     }
 
     /// Does the work that is due.
@@ -245,7 +260,9 @@ impl Worker {
         for _ in 0..PASS_STEPS_MAX {
             let held = entries.get(key_of(PASS)).await?;
             let now_ms = held.now_ms();
-            let next = match held.decode::<Pass>()? {
+            let pass = held.decode::<Pass>()?;
+            self.position = pass.map_or(0, |it| it.vnode);
+            let next = match pass {
                 None => Pass { vnode: 0, due_ms: now_ms + step_ms },
                 Some(pass) if pass.due_ms > now_ms => return Ok(()),
                 Some(Pass { vnode, due_ms }) => {

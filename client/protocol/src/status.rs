@@ -118,6 +118,33 @@ pub struct NodeStatus {
     /// Current load, if the client asked with [`AskActivity`](crate::activity::AskActivity).
     #[serde(default)]
     pub activity: Option<Box<Activity>>,
+    /// The background jobs that run on this node, for clients from [`JobStatus::SINCE`] on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<JobStatus>,
+}
+
+/// A background job on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct JobStatus {
+    /// The name of the job, such as `lifecycle`.
+    pub job: String,
+    /// The name of its table; `None` if it works for all tables.
+    pub table: Option<String>,
+    /// How far the job is, as text for people; empty until it knows.
+    pub progress: String,
+    /// Number of steps that have ended since the job began on this node.
+    pub steps: u64,
+    /// Number of steps that have failed since the last one that has succeeded.
+    pub failures_in_a_row: u64,
+    /// Whether these failures last longer than the restart of a member.
+    pub keeps_failing: bool,
+    /// The error of the last step that has failed, also if later ones have succeeded.
+    pub last_error: Option<String>,
+}
+
+impl JobStatus {
+    /// The oldest client protocol with [`NodeStatus::jobs`].
+    pub const SINCE: u16 = 8;
 }
 
 /// Progress and results of the scrub, which verifies all stored data.

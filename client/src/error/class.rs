@@ -93,6 +93,9 @@ classes! {
         Self::Unknown { .. } => Class::UNKNOWN,
         Self::Write(error) => error.class(),
     }
+    crate::DeletePartitionError {
+        Self { error, .. } => error.class(),
+    }
     crate::UpdateError {
         Self::Latest { .. } => Cause::Invalid.not_done(),
         Self::Read(error) => error.class(),

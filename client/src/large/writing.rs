@@ -44,7 +44,7 @@ pub enum LargeWriteError {
     /// The manifest was not written, or the outcome is unknown ([`LargeWriteError::is_unknown`]).
     #[error(transparent)]
     Manifest(WriteError),
-    /// The operating system returned no random numbers. Nothing was written.
+    /// Does not occur: a client connects only if the operating system gives it random numbers.
     #[error("not written: the system gives no random numbers: {0}")]
     Random(getrandom::Error),
 }

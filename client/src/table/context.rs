@@ -38,7 +38,8 @@ impl PartialEq for Context {
 impl Eq for Context {}
 
 impl Context {
-    pub(crate) fn new(bytes: Bytes, made_at: HybridTime) -> Self {
+    #[doc(hidden)]
+    pub fn new(bytes: Bytes, made_at: HybridTime) -> Self {
         Self { bytes, made_at: Some(made_at) }
     }
 

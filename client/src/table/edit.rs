@@ -152,6 +152,13 @@ impl Edit {
     }
 }
 
+#[doc(hidden)]
+impl From<ItemEdit> for Edit {
+    fn from(edit: ItemEdit) -> Self {
+        Self(Ok(edit))
+    }
+}
+
 impl EditError {
     /// Whether the edit may be done, now or later.
     pub fn is_unknown(&self) -> bool {

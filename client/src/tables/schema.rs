@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
-use quoit_ring::{ClusterRecord, ConflictPolicy, TableId, TableOptions, TableSchema};
+use quoit_ring::{ClusterRecord, TableId, TableOptions, TableSchema};
 
 use crate::runtime::Backoff;
 use crate::tracking::TrackingChange;

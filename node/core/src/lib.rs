@@ -90,6 +90,7 @@
 //! - `repair` makes replicas equal again: hinted handoff, anti-entropy, settled time, refilling, scrub.
 //! - `membership` moves virtual nodes from one member to another.
 //! - `member` has what the shards of one member send each other, and what they decide together.
+//! - [`restore`] merges the frozen stores of a snapshot.
 //! - `messages` has the formats: [`peer`] messages, the [`handshake`], and the [`context`] that clients carry.
 //!
 //! **Absent by design:** clocks, threads, files, sockets, `async`, random numbers except those drawn from
@@ -111,6 +112,7 @@ mod observer;
 pub mod random;
 mod repair;
 pub mod replica;
+pub mod restore;
 mod shard;
 mod storage;
 pub mod time;

@@ -148,7 +148,9 @@ impl Catalog {
             Ok(Some((new.id, new.schema.clone(), tracking)))
         });
         let record = changed.await?;
-        self.adopt(record).await;
+        if record.epoch > self.record.epoch {
+            self.adopt(record).await;
+        }
         Ok(self.find(name)?.filter(|table| table.id == new.id).unwrap_or(new))
     }
 

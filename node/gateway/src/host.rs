@@ -41,6 +41,9 @@ pub trait Host: Debug + Send + Sync {
     /// Notes an action in the audit log.
     fn audit(&self, action: &AuditedAction<'_>);
 
+    /// Has the background jobs of a table begin at once, for a caller that waits for them.
+    fn hasten_jobs(&self, table: quoit_ring::TableId);
+
     /// Whether the node exports spans. If it does not, endpoints do not trace requests.
     fn exports_spans(&self) -> bool;
 

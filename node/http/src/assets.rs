@@ -23,7 +23,7 @@ const MARKUP: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The files in `/ui`: name, content type and text.
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 13] = [
     ("page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("page.js", SCRIPT, include_str!("page/page.js")),
@@ -34,6 +34,7 @@ const FILES: [(&str, &str, &str); 12] = [
     ("nodes.js", SCRIPT, include_str!("page/nodes.js")),
     ("plan.js", SCRIPT, include_str!("page/plan.js")),
     ("ring.js", SCRIPT, include_str!("page/ring.js")),
+    ("jobs.js", SCRIPT, include_str!("page/jobs.js")),
     ("tracking.js", SCRIPT, include_str!("page/tracking.js")),
     ("words.js", SCRIPT, include_str!("page/words.js")),
 ];

@@ -95,6 +95,7 @@ pub(crate) async fn admit(
     let timeout = query.timeout()?;
     let preconditions = tag::Preconditions::of_headers(request.headers())?;
     let target = requester.readable_table(table, timeout).await?;
+    crate::keys::require_values(&target.table)?;
     preconditions.check_untagged_write()?;
     let mut table = target.table.with_timeout(timeout);
     if let Some(level) = read {

@@ -58,6 +58,7 @@ pub(crate) async fn serve(
     let is_descending = query.is_descending()?;
     let cursor = cursor(&query, if is_descending { "to" } else { "from" })?;
     let target = requester.readable_table(table, timeout).await?;
+    crate::keys::require_values(&target.table)?;
     let notation = Notation::of(target.table.definition());
     let partition = notation.stored_partition(partition)?;
     let bound = |name| query.bytes(name).map(|written| notation.stored_bound(written)).transpose();

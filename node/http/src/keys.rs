@@ -49,12 +49,7 @@ async fn get(
     let level = query.level("r")?;
     let preconditions = Preconditions::of_headers(request.headers())?;
     let target = requester.readable_table(table, query.timeout()?).await?;
-    if target.table.definition().kind() == TableKind::Bucket {
-        return Err(Problem::new(
-            Kind::CannotBeHad,
-            format!("{table} is a bucket: its objects are at /v1/buckets/{table}/objects"),
-        ));
-    }
+    require_values(&target.table)?;
     let key = key(partition, &query, &target)?;
     let reading = target.read(&key, level).await?;
     // Preconditions count only if the request would succeed without them (RFC 9110, section 13.2.1).
@@ -263,4 +258,16 @@ impl WriteConditions {
         let was_absent = Some(reading.is_absent());
         Ok(Checked { context: Some(context.unwrap_or(reading.context)), was_absent })
     }
+}
+
+/// Refuses a table whose values only its own protocol may use.
+pub(crate) fn require_values(table: &quoit_client::Table) -> Result<(), Problem> {
+    let name = table.name();
+    let why = match table.definition().kind() {
+        TableKind::Bucket => {
+            Some(format!("{name} is a bucket: its objects are at /v1/buckets/{name}/objects"))
+        }
+        _ => table.definition().refusal_of_keys(),
+    };
+    why.map_or(Ok(()), |why| Err(Problem::new(Kind::CannotBeHad, why)))
 }

@@ -60,10 +60,9 @@ pub(crate) async fn serve(
     let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(last.as_ref().map_or(0, |key| key.partition.len() + key.sort.len()))?;
     let mut table = target.table_until_deadline();
-    let definition = table.definition();
     // The keys of a bucket are the names of its objects.
-    if let Some(why) = definition.refusal_of_keys().filter(|_| definition.facts().is_bookkeeping) {
-        return Err(Problem::new(crate::problem::Kind::CannotBeHad, why));
+    if table.definition().facts().is_bookkeeping {
+        crate::keys::require_values(&table)?;
     }
     if let Some(level) = level {
         table = table.with_read_level(level);

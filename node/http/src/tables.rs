@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use quoit_admin::fields::whole_number;
 use quoit_admin::{
-    create_table, datacenters_json, feed_json, index_json, new_schema, quota_json, schema_json,
+    create_table, datacenters_json, feed_json, index_json, quota_json, schema_json,
     set_expiry_attribute, size_json, stored_name,
 };
 use quoit_client::TableKind;

@@ -88,7 +88,7 @@ impl Rules {
     async fn of(gateway: &Gateway, bucket: &str) -> Result<Self, Error> {
         let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
         let text = record.table(bucket).and_then(|it| it.setting(SETTING));
-        Ok(text.map(|it| Self::parse(it)).unwrap_or_default())
+        Ok(text.map(Self::parse).unwrap_or_default())
     }
 
     /// Reads a setting. One that cannot be read allows nothing.

@@ -17,6 +17,7 @@ use quoit_protocol::facts::Label;
 use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
+use quoit_protocol::status::JobStatus;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
 use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, TableId};
@@ -172,6 +173,11 @@ impl Callers {
                 record.tables.retain(|table| !table.is_hidden());
             }
         }
+    }
+
+    /// Whether a client can read a status that has jobs.
+    pub(crate) fn knows_jobs(&self, connection: ConnectionId) -> bool {
+        self.connected.get(&connection).is_some_and(|it| it.version >= JobStatus::SINCE)
     }
 
     /// Keeps the operations of APIs from an older client, which would count them twice in its totals.

@@ -383,14 +383,7 @@ impl EventLoop {
     fn share_record(&mut self) {
         self.enforce_record();
         if self.shard.is_first() {
-            let needs_workers = self.core.record().is_some_and(|it| {
-                it.tables.iter().any(|table| {
-                    table.has_companions()
-                        || table.quota.bytes_max.is_some()
-                        || table.schema.as_ref().is_some_and(|it| it.needs_expiry_pass())
-                })
-            });
-            self.follower.set_epoch(self.core.epoch(), needs_workers);
+            self.follower.set_epoch(self.core.epoch(), self.core.record());
         }
         self.share_hello();
         let names = (&self.initial_names, self.shard);

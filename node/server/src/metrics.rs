@@ -33,6 +33,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::status::JobStatus;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::layout::Layout;
 use quoit_ring::{ClusterRecord, NodeId, Table};
@@ -119,7 +120,7 @@ pub struct Metrics {
     datacenters: DatacenterSeries,
     spans: Spans,
     apis: ApiSeries,
-    job_problems: tokio::sync::watch::Sender<Vec<String>>,
+    jobs: tokio::sync::watch::Sender<(Vec<JobStatus>, Vec<String>)>,
     backups: BackupSeries,
     recent: Recent,
 }
@@ -186,7 +187,7 @@ impl Metrics {
             tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
             spans: Spans::new(&mut registry),
-            job_problems: Default::default(),
+            jobs: Default::default(),
             apis: ApiSeries::new(&mut registry),
             backups: BackupSeries::new(&mut registry),
             registry,
@@ -272,13 +273,18 @@ impl Metrics {
         self.apis.set_chores(chore, total);
     }
 
-    /// Sets what the node's status says about background jobs that fail.
-    pub fn set_job_problems(&self, problems: Vec<String>) {
-        self.job_problems.send_replace(problems);
+    /// Sets the background jobs in the node's status, and the texts for those that keep failing.
+    pub fn set_jobs(&self, jobs: Vec<JobStatus>, problems: Vec<String>) {
+        self.apis.failing_jobs.set(jobs.iter().filter(|it| it.keeps_failing).count() as i64);
+        self.jobs.send_replace((jobs, problems));
     }
 
     pub(crate) fn job_problems(&self) -> Vec<String> {
-        self.job_problems.borrow().clone()
+        self.jobs.borrow().1.clone()
+    }
+
+    pub(crate) fn jobs(&self) -> Vec<JobStatus> {
+        self.jobs.borrow().0.clone()
     }
 
     /// Adds the number of siblings that a read of one key has found.

@@ -1,10 +1,8 @@
 //! The tables into which a restore writes: checks those that exist, and creates the others like the old ones.
 
-use std::time::Duration;
-
-use quoit_admin::{create_table, keys_text, new_schema, quota_text, stored_name};
+use quoit_admin::{create_table, keys_text, quota_text, stored_name};
 use quoit_cli::{CommandError, Definitions, note};
-use quoit_client::objects::{BucketOptions, Code, DELETION_SETTING};
+use quoit_client::objects::{Code, DELETION_SETTING};
 use quoit_client::{Client, ConflictPolicy, Level, QuotaChange, TableError};
 use quoit_client::{NewKind, NewTable};
 use quoit_ring::layout::widen_for_code;

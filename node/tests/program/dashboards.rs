@@ -55,6 +55,7 @@ fn status() -> NodeStatus {
         scrub: ScrubStatus { permille: 250, ..ScrubStatus::default() },
         repair: None,
         activity: None,
+        jobs: Vec::new(),
     }
 }
 

@@ -24,3 +24,31 @@ fn the_library_gets_time_tasks_and_randomness_from_its_runtime() {
     }
     assert_eq!(bypasses("use tokio::time::{Instant, sleep};"), ["tokio::time"]);
 }
+
+#[test]
+fn only_the_supervisor_pauses_jobs_and_no_endpoint_runs_one() {
+    for path in rust_files(&top().join("node/workers/src")) {
+        let text = read(&path);
+        let mut found = bypasses(&text);
+        if !path.ends_with("supervisor.rs") {
+            found.extend(source::phrases_in(&text, vec!["sleep", "spawn"]));
+        }
+        assert!(found.is_empty(), "{} has {found:?}", path.display());
+    }
+    for endpoint in ["node/http/src", "node/dynamodb/src", "node/s3/src"] {
+        for path in rust_files(&top().join(endpoint)) {
+            let found =
+                source::phrases_in(&read(&path), vec!["settle_expiry", "ExpiryPass", "ObjectWalk"]);
+            assert!(found.is_empty(), "{} has {found:?}", path.display());
+        }
+    }
+}
+
+#[test]
+fn planted_bugs_edit_the_product_and_never_the_simulator() {
+    for bug in std::fs::read_dir(top().join("simulations/planted/bugs")).expect("the folder exists")
+    {
+        let path = bug.expect("an entry").path();
+        assert!(!read(&path).contains("file = \"simulations"), "{}", path.display());
+    }
+}

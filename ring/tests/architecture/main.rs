@@ -16,7 +16,7 @@ mod library;
 mod source;
 
 /// For each package its folder, and the packages of the workspace that it may depend on, also for its tests.
-const ARROWS: [(&str, &str, &[&str]); 32] = [
+const ARROWS: [(&str, &str, &[&str]); 33] = [
     ("quoit-ring", "ring", &[]),
     ("quoit-gossip", "gossip", &["quoit-ring"]),
     ("quoit-storage", "storage", &["quoit-ring"]),
@@ -105,6 +105,11 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
     ("quoit-http", "node/http", &["quoit-client", "quoit-admin", "quoit-gateway"]),
     ("quoit-dynamodb", "node/dynamodb", &["quoit-client", "quoit-items", "quoit-gateway"]),
     ("quoit-s3", "node/s3", &["quoit-client", "quoit-signature", "quoit-gateway"]),
+    (
+        "quoit-workers",
+        "node/workers",
+        &["quoit-ring", "quoit-protocol", "quoit-client", "quoit-volumes"],
+    ),
     ("quoit-features", "node/features", &[]),
     (
         "quoit-node",
@@ -133,6 +138,7 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
             "quoit-http",
             "quoit-dynamodb",
             "quoit-s3",
+            "quoit-workers",
             "quoit-sandbox",
         ],
     ),
@@ -160,6 +166,8 @@ const ARROWS: [(&str, &str, &[&str]); 32] = [
             "quoit-session",
             "quoit-objects",
             "quoit-volumes",
+            "quoit-client",
+            "quoit-workers",
             "quoit-core",
             "quoit-planted",
             "quoit-simulated-cluster",

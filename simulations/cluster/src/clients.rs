@@ -86,6 +86,16 @@ impl SimulatedCluster {
         self.client(client, SessionEvent::Submitted { operation, what }, watcher);
     }
 
+    /// Ends an operation whose caller waits no longer.
+    pub fn give_up(&mut self, client: usize, operation: OperationId, watcher: &mut dyn Watcher) {
+        self.client(client, SessionEvent::GivenUp { operation }, watcher);
+    }
+
+    /// The session of a client.
+    pub fn session(&self, client: usize) -> &Session {
+        &self.clients[client].session
+    }
+
     /// Number of clients.
     pub fn client_count(&self) -> usize {
         self.clients.len()

@@ -207,7 +207,8 @@ impl SimulatedCluster {
         }
     }
 
-    pub(crate) fn is_paused(&self, node: usize) -> bool {
+    /// Whether the process of a machine is paused.
+    pub fn is_paused(&self, node: usize) -> bool {
         self.machines[node].paused_until_us > self.time_us
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Feature;
+use crate::plan::Schedule;
 
 /// Number of runs in which two features have met. The pair of a feature with itself counts all its runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -11,11 +12,15 @@ pub struct Pairs(BTreeMap<(Feature, Feature), u64>);
 
 impl Pairs {
     /// Counts a run with the features for which `has` is true.
-    pub fn add(&mut self, has: impl Fn(Feature) -> bool) {
-        let features: Vec<Feature> = Feature::ALL.iter().copied().filter(|it| has(*it)).collect();
-        for (at, one) in features.iter().enumerate() {
-            for other in &features[at..] {
-                *self.0.entry((*one, *other)).or_default() += 1;
+    pub fn add(&mut self, schedule: &Schedule, has: impl Fn(Feature) -> bool) {
+        let features = Vec::from_iter(
+            Feature::ALL.iter().filter(|it| has(**it)).map(|it| (*it, it.acts(schedule))),
+        );
+        for (at, (one, acts)) in features.iter().enumerate() {
+            for (other, others) in &features[at..] {
+                if one == other || acts.iter().any(|act| others.iter().any(|it| act.meets(it))) {
+                    *self.0.entry((*one, *other)).or_default() += 1;
+                }
             }
         }
     }
@@ -37,7 +42,7 @@ impl Pairs {
         let (one, other) = rarest.expect("there are several features");
         let (occurred, runs) = (pairs - missing, self.count(one, other));
         format!(
-            "{occurred} of {pairs} pairs of features occurred; the rarest, {one:?} with {other:?}, in {runs} runs"
+            "{occurred} of {pairs} pairs of features have met; the rarest, {one:?} with {other:?}, in {runs} runs"
         )
     }
 }
@@ -47,7 +52,7 @@ fn all() -> impl Iterator<Item = (Feature, Feature)> {
     let with_later = |(at, one): (usize, &'static Feature)| {
         Feature::ALL[at + 1..].iter().map(|other| (*one, *other))
     };
-    Feature::ALL.iter().enumerate().flat_map(with_later)
+    Feature::ALL.iter().enumerate().flat_map(with_later).filter(|(one, other)| one.can_meet(*other))
 }
 
 /// A triangle with a row for each feature. Columns have the numbers of the rows.
@@ -69,13 +74,13 @@ impl fmt::Display for Pairs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{Profile, draw};
+    use crate::plan::{Fault, PlannedFault, PlannedTable, Profile, draw};
 
     fn planned(profile: Profile) -> Pairs {
         let mut pairs = Pairs::default();
-        for seed in 0..2_000 {
+        for seed in 0..5_000 {
             let schedule = draw(seed, profile);
-            pairs.add(|feature| feature.is_planned(&schedule));
+            pairs.add(&schedule, |feature| feature.is_planned(&schedule));
         }
         pairs
     }
@@ -87,16 +92,36 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_that_never_occurs_is_reported() {
-        let mut pairs = Pairs::default();
-        pairs.add(|feature| feature != Feature::Periodic);
-        pairs.add(|feature| feature != Feature::Register);
-        assert_eq!(pairs.missing(), [(Feature::Register, Feature::Periodic)]);
-        assert_eq!(pairs.count(Feature::Sloppy, Feature::Latest), 2);
-        assert!(
-            pairs.summary().ends_with("Register with Periodic, in 0 runs"),
-            "{}",
-            pairs.summary()
-        );
+    fn features_of_other_tables_or_other_times_have_not_met() {
+        let mut schedule = draw(7, Profile::Wide);
+        schedule.faults =
+            [Fault::Pause { node: 0, for_ms: 1 }, Fault::Isolate { node: 0, for_ms: 1 }]
+                .map(|fault| PlannedFault { at_ms: 0, fault })
+                .into();
+        let have_met = |schedule: &Schedule| {
+            let mut pairs = Pairs::default();
+            pairs.add(schedule, |feature| feature.is_planned(schedule));
+            [(Feature::Crashes, Feature::Partitions), (Feature::Items, Feature::Quotas)]
+                .map(|it| !pairs.missing().contains(&it))
+        };
+        assert_eq!(have_met(&schedule), [true; 2]);
+        schedule.faults[1].at_ms = 10_000;
+        schedule.extras.limited = vec![PlannedTable::Table(0)];
+        assert_eq!(have_met(&schedule), [false; 2]);
+    }
+
+    #[test]
+    fn one_ordinary_run_in_ten_has_a_table_like_those_of_real_programs() {
+        use Feature::*;
+        let at_first =
+            super::super::acts::Act { table: Some(PlannedTable::Items), during_ms: 0..1 };
+        let is_whole = |schedule: &Schedule| {
+            let count = |feature: Feature| {
+                feature.acts(schedule).iter().filter(|it| it.meets(&at_first)).count()
+            };
+            [Items, Expiry, Feeds, Transactions, Quotas].into_iter().all(|it| count(it) > 0)
+                && count(Indexes) >= 2
+        };
+        assert!((0..200).map(|seed| draw(seed, Profile::Wide)).filter(is_whole).count() >= 20);
     }
 }

@@ -37,14 +37,19 @@ impl Bounds {
     /// Checks that number after the event was handled.
     pub(crate) fn on_turn(&mut self, operations: usize, schedule: &Schedule) {
         let of_clients = schedule.rarities.operations_max as usize;
-        let (has_calls, has_jobs) =
-            (schedule.extras.transactions.is_some(), schedule.extras.tracking.is_some());
+        let (has_calls, has_jobs) = (
+            schedule.extras.transactions.is_some() || schedule.extras.has_limits,
+            schedule.extras.has_tracked_tables(),
+        );
+        let steps = if schedule.extras.has_limits {
+            quoit_protocol::transaction::STEPS_MAX
+        } else {
+            STEPS_MAX as usize
+        };
         let bound = match self.before_request {
             _ if !has_calls && !has_jobs => of_clients,
             Some(before) if before >= of_clients => before,
-            _ if has_calls => {
-                (2 + schedule.machines.len() * TRIES_MAX * (1 + STEPS_MAX as usize)) * of_clients
-            }
+            _ if has_calls => (2 + schedule.machines.len() * TRIES_MAX * (1 + steps)) * of_clients,
             Some(_) | None => 2 * of_clients,
         };
         self.verdict.expect(operations <= bound, || {

@@ -51,12 +51,15 @@ pub(crate) fn find_gap(events: &[&FeedEvent], decided: &Decided) -> Option<Strin
 }
 
 /// Whether the kind of an event fits its values. A value that has expired is replaced only by the event of its expiry,
-/// or by a release: no value expires under an intent.
+/// or by a release: no value expires under an intent. If its attribute had ended before, the same item may get another expiry.
 fn has_right_kind(event: &FeedEvent, is_release: bool) -> bool {
     let expires = event.old.as_ref().and_then(|old| old.expires).map(|time| time.wall());
     let was_live = is_release || expires.is_none_or(|end| end >= event.time);
+    let is_renewal = event.old.iter().zip(&event.new).any(|(old, new)| {
+        (old.written, old.checksum) == (new.written, new.checksum) && old.expires != new.expires
+    });
     match event.kind {
-        EventKind::Put => event.new.len() == 1 && was_live,
+        EventKind::Put => event.new.len() == 1 && (was_live || is_renewal),
         EventKind::Delete => event.new.is_empty() && event.old.is_some() && was_live,
         EventKind::Expire => event.new.is_empty() && expires.is_some_and(|end| end <= event.time),
     }

@@ -18,6 +18,9 @@ pub struct Items {
     pub lost_percent: u64,
     /// Share of the attempts that take up to seconds to reach their gateway, in percent.
     pub late_percent: u64,
+    /// Whether rare races are brought about: SDKs get only their last answer, and items are deleted just ahead of the expiry pass.
+    #[serde(default)]
+    pub is_unlucky: bool,
     /// The operations, ascending by time.
     pub operations: Vec<ItemOperation>,
 }
@@ -74,6 +77,7 @@ impl Items {
             numbers,
             lost_percent: [2, 10, 30][random.below(3) as usize],
             late_percent: [0, 0, 5][random.below(3) as usize],
+            is_unlucky: false,
             operations: numbered
                 .map(|(id, (at_ms, key, action))| ItemOperation { at_ms, id, key, action })
                 .collect(),

@@ -26,7 +26,7 @@ impl Membership {
     }
 
     /// Whether the N of a table may change in this run.
-    pub fn rescales(&self, wanted: Rescaled) -> bool {
+    pub fn rescales(&self, wanted: PlannedTable) -> bool {
         let is_it = |command| matches!(command, Command::Rescale { table, .. } if table == wanted);
         self.commands.iter().any(|planned| is_it(planned.command))
     }
@@ -79,12 +79,12 @@ pub enum Command {
     /// `quoit recover`, which declares all members lost that do not answer.
     Recover,
     /// `quoit tables alter --n` and `quoit apply`. With `is_uneven`, every other datacenter gets half as many replicas.
-    Rescale { table: Rescaled, replicas: u8, is_uneven: bool },
+    Rescale { table: PlannedTable, replicas: u8, is_uneven: bool },
 }
 
-/// A table whose N changes.
+/// One of the tables of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Rescaled {
+pub enum PlannedTable {
     /// The table at this position of the schedule.
     Table(u32),
     /// The table with a schema.
@@ -139,5 +139,16 @@ impl Schedule {
     /// Number of machines that are members from the start: the first ones of the schedule.
     pub fn initial_members(&self) -> usize {
         self.machines.len() - self.membership.outside as usize
+    }
+}
+
+impl PlannedTable {
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Table(position) => format!("t{position}"),
+            Self::Items => "items".to_owned(),
+            Self::Bucket => "bucket".to_owned(),
+            Self::Volumes => "disk".to_owned(),
+        }
     }
 }

@@ -5,7 +5,7 @@ use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Command, Fault, Operation, Schedule, Tracked, narrow, stream};
+use super::{Action, Fault, Operation, Schedule, Tracked, narrow, stream};
 use crate::workloads::transactions::StepAction;
 use crate::workloads::{SORT_KEYS, changes, items};
 
@@ -13,8 +13,6 @@ use crate::workloads::{SORT_KEYS, changes, items};
 pub(crate) const STEPS_MAX: u64 = 4;
 /// Number of the first step. The planned operations of all tables have lower numbers.
 const FIRST_ID: u32 = 500_000;
-/// With clocks that are wrong by less, in milliseconds, no node finds an idempotency id expired while a client still uses it.
-const CLOCK_ERROR_MS_MAX: u64 = 250_000;
 
 /// The transactions of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,10 +83,6 @@ struct Planner {
     load: Load,
     keys: Vec<(Tracked, u32)>,
     clients: u64,
-    /// Whether nodes remember an idempotency id for as long as clients use it.
-    are_ids_kept: bool,
-    /// Whether the table with the most replicas may become another one. A named id holds only at the home of its first call.
-    may_homes_change: bool,
     next_id: u32,
 }
 
@@ -102,10 +96,6 @@ impl Transactions {
             random,
             load,
             clients: schedule.clients.into(),
-            are_ids_kept: clock_error_ms(schedule) <= CLOCK_ERROR_MS_MAX,
-            may_homes_change: schedule.membership.commands.iter().any(|it| {
-                schedule.datacenters.is_some() || matches!(it.command, Command::Rescale { .. })
-            }),
             next_id: FIRST_ID,
         };
         let mut at_ms = 0;
@@ -174,12 +164,7 @@ impl Planner {
 
     fn plan_writer(&mut self, at_ms: u64, keys: &[(Tracked, u32)]) {
         let steps = Vec::from_iter(keys.iter().map(|key| self.draw_step(*key)));
-        let keeps_home =
-            !self.may_homes_change || steps.iter().all(|step| step.table == steps[0].table);
-        let is_named = self.are_ids_kept
-            && keeps_home
-            && steps[0].action.writes()
-            && self.random.below(3) == 0;
+        let is_named = steps[0].action.writes() && self.random.below(3) == 0;
         let naming = is_named.then(|| {
             let mut sequel = Vec::new();
             if self.random.below(3) == 0 {

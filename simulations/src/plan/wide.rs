@@ -25,6 +25,7 @@ use super::{
     Bounds, Datacenters, Extras, Membership, Rarities, Schedule, Shards, Tracked, Tracking,
     Volumes, narrow, stream,
 };
+use super::{PASS_MS, PlannedTable, Switch};
 use crate::features::Feature;
 
 /// Maximum error of an expiry while all clocks are nearly right, in milliseconds. Expiry follows hybrid time by up to
@@ -45,7 +46,15 @@ struct Run {
 
 impl Run {
     fn has(&self, feature: Feature) -> bool {
+        use Feature::*;
         feature.is_drawn(self.schedule.seed)
+            || (matches!(feature, Items | Feeds | Indexes | Transactions | Quotas)
+                && self.has_whole_table())
+    }
+
+    /// Whether one table has what that of a real program has: a schema, expiry, a feed, both kinds of index, transactions and a quota.
+    fn has_whole_table(&self) -> bool {
+        self.schedule.seed % 10 == 7
     }
 
     /// The erasure code of the bucket. It is no feature of its own, because it cannot meet those of datacenters.
@@ -123,15 +132,40 @@ pub(super) fn draw(seed: u64) -> Schedule {
         let replicas = draw_replicas(&run.schedule, &mut run.random("tables of objects"));
         let objects = Objects::draw(&run.schedule, replicas, (run.length_ms, 400), Emphasis::Both);
         let snapshots_ms = vec![run.random("snapshot of objects").below(run.length_ms)];
-        run.schedule.extras.objects = Some(Objects { code: run.code(), snapshots_ms, ..objects });
+        run.schedule.extras.objects = Some(Objects {
+            code: run.code(),
+            snapshots_ms,
+            workers: Vec::new(),
+            pass_ms: PASS_MS,
+            ..objects
+        });
     }
     if run.has(Feature::Volumes) {
         let replicas = draw_replicas(&run.schedule, &mut run.random("table of volumes"));
         run.schedule.extras.volumes =
             Some(Volumes::draw(&run.schedule, replicas, (run.length_ms, 800)));
     }
+    draw_jobs(&mut run);
     run.schedule.put_in_order();
     run.schedule
+}
+
+/// Draws what the background jobs meet, once all tables are known.
+fn draw_jobs(run: &mut Run) {
+    let mut random = run.random("jobs");
+    let mut limited = run.schedule.all_tables();
+    limited.retain(|it| {
+        run.has(Feature::Quotas) && (random.below(2) == 0 || *it == PlannedTable::Items)
+    });
+    let has_faults = !run.schedule.faults.is_empty();
+    let extras = &mut run.schedule.extras;
+    extras.has_jobs = extras.items.is_some()
+        || extras.objects.is_some()
+        || extras.volumes.is_some()
+        || extras.tenant_rate.is_some();
+    extras.pauses_jobs = extras.has_jobs && has_faults;
+    extras.has_limits = extras.items.is_some() && random.below(3) == 0;
+    extras.limited = limited;
 }
 
 /// Draws the settings of the nodes.
@@ -238,12 +272,9 @@ fn draw_extras(run: &mut Run) {
         step_us: run.has(Feature::TimedSteps).then(|| pick(&[200, 2_000, 8_000], &mut random)),
         counter_ttl_ms: run.has(Feature::ExpiringCounters).then_some(COUNTER_TTL_MS),
         items: (run.has(Feature::Items) || needs_items).then(|| draw_items(run)),
-        tracking: None,
-        transactions: None,
-        shards: None,
-        objects: None,
-        volumes: None,
+
         tenant_rate: run.has(Feature::Quotas).then(|| 1 + run.random("quota").below(10)),
+        ..Extras::default()
     };
     if run.has(Feature::Feeds) || run.has(Feature::Indexes) {
         run.schedule.extras.tracking = Some(draw_tracking(run));
@@ -262,10 +293,23 @@ fn draw_tracking(run: &Run) -> Tracking {
     let (schedule, mut random) = (&run.schedule, run.random("tracked tables"));
     let mut feeds = Vec::from_iter((0..narrow(schedule.tables.len() as u64)).map(Tracked::Table));
     feeds.extend(schedule.extras.items.as_ref().map(|_| Tracked::Items));
-    let certain = pick(&feeds, &mut random);
+    let certain = if run.has_whole_table() { Tracked::Items } else { pick(&feeds, &mut random) };
     feeds.retain(|table| run.has(Feature::Feeds) && (*table == certain || random.below(2) == 0));
     let has_indexes = run.has(Feature::Indexes);
-    Tracking::draw(schedule.seed, &Wanted { length_ms: run.length_ms, feeds, has_indexes })
+    let mut tracking =
+        Tracking::draw(schedule.seed, &Wanted { length_ms: run.length_ms, feeds, has_indexes });
+    if run.has_whole_table() {
+        // It has all of them together at least at first.
+        for (table, switch) in Vec::from_iter(tracking.switches()) {
+            let is_on = matches!(switch, Switch::EnableFeed | Switch::CreateIndex(_));
+            if table == Tracked::Items && is_on && !tracking.initial.contains(&(table, switch)) {
+                tracking.initial.push((table, switch));
+            }
+        }
+        // The feed fixes the number of lanes, so it comes first.
+        tracking.initial.sort_by_key(|(_, switch)| *switch != Switch::EnableFeed);
+    }
+    tracking
 }
 
 /// Draws N and the numbers in each datacenter for a further table. It has the replicas of another table that exists from the start, so

@@ -56,9 +56,12 @@ impl World {
     /// Runs the final phase.
     pub(crate) fn end(&mut self, cluster: &mut SimulatedCluster) {
         self.end_all_faults(cluster);
-        self.stop_watchers();
+        self.stop_watchers(cluster);
+        self.jobs.may_pause.clear();
+        self.wait_for_programs(cluster);
         self.wait_for_item_users(cluster);
         self.wait_for_calls(cluster);
+        self.stop_jobs(cluster);
         self.wait_for_tasks(cluster);
         let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {
@@ -77,6 +80,7 @@ impl World {
         if self.histories.iter().any(|history| history.is_damaged)
             && (self.schedule.operations.iter().any(|operation| is_large(&operation.action))
                 || self.items.table.is_some()
+                || self.schedule.extras.has_limits
                 || self.schedule.extras.transactions.is_some())
         {
             // A store gives up a damaged value that no other replica has only after this time.
@@ -88,6 +92,7 @@ impl World {
             // cause.
             return;
         }
+        self.lift_quotas(cluster);
         if !self.schedule.changes.is_empty() {
             // Clients must learn the ids of tables that were created again.
             self.refresh_clients_and_wait(cluster);
@@ -143,10 +148,18 @@ impl World {
             });
         }
         self.end_transactions(cluster);
+        self.finish_jobs(cluster);
+        self.end_programs(cluster);
+        self.stop_jobs(cluster);
+        if self.checks.is_violated() {
+            return;
+        }
         self.end_items(cluster);
         self.end_tracking(cluster);
+        self.start_jobs(cluster);
         self.end_objects(cluster);
         self.end_volumes(cluster);
+        self.stop_jobs(cluster);
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
             self.check_quiet_period(cluster);
         }

@@ -4,7 +4,6 @@ use quoit_ring::ShardCount;
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
-use super::items::ItemEvent;
 use super::tasks::Wake;
 use super::tracking::TrackingEvent;
 use super::transactions::TransactionEvent;
@@ -38,8 +37,8 @@ pub(super) enum Event {
     },
     /// The voters that were cut off from the others are lost.
     LoseVoters(Vec<u32>),
-    /// A user of the table with a schema acts.
-    Items(ItemEvent),
+    /// The operation on the table with a schema that has this index begins.
+    Items(usize),
     /// A user of a feed or an index acts.
     Tracking(TrackingEvent),
     /// A client begins a transaction, or an operation beside one.
@@ -118,7 +117,7 @@ impl World {
             Event::NextCommand => self.begin_command(cluster),
             Event::Operate { request } => self.on_operator_waited(cluster, request),
             Event::LoseVoters(voters) => self.lose_voters(cluster, &voters),
-            Event::Items(event) => self.on_item_event(cluster, event),
+            Event::Items(at) => self.begin_planned_item(cluster, at),
             Event::Tracking(event) => self.on_tracking_event(cluster, event),
             Event::Transactions(event) => self.on_transaction_event(cluster, event),
             Event::Objects(at) => self.begin_object_operation(cluster, at),

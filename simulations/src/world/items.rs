@@ -2,31 +2,27 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `sdks` | programs that make calls in numbered attempts |
-//! | `gateways` | the retry rule, as each node's endpoint applies it |
-//! | `pass` | changes of the expiry attribute, and the pass that corrects the items |
+//! | `sdks` | programs that make calls in numbered attempts, and the nodes' gateways |
+//! | `expiry` | changes of the expiry attribute |
 //! | `ending` | the last reads, and the judgement of the history |
 
 mod ending;
-mod gateways;
-mod pass;
+mod expiry;
 mod sdks;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_core::random::Random;
 use quoit_protocol::{
     ChangeTables, Expiry, Get, Head, Page, Scan, ScanDescending, Seen, Sibling, TableChange, Write,
 };
 use quoit_ring::{ConflictPolicy, TableId, TableOptions};
-use quoit_session::{Answer, OperationError, Request, Service};
+use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::store::{Change, Mutation};
 
-use self::gateways::{Attempt, Gateway, Reply};
-use self::pass::{Pass, Settled};
-use self::sdks::Sdk;
+use self::expiry::{Pass, Settled};
+use self::sdks::Gateway;
 use super::load::CREATIONS_MAX;
 use super::requests::{ITEMS_FROM, PATIENCE_US};
 use super::{Event, World};
@@ -45,10 +41,8 @@ pub(super) struct ItemUsers {
     pub(super) retries: Retries,
     /// The requests that sessions are carrying out, by their ids.
     requests: BTreeMap<u64, Purpose>,
-    /// The SDKs that have not ended their calls, by the numbers of the calls.
-    sdks: BTreeMap<u32, Sdk>,
     /// The gateways, by their machines.
-    gateways: BTreeMap<usize, Gateway>,
+    pub(super) gateways: BTreeMap<usize, Gateway>,
     /// What each key held when it was last read.
     last_read: BTreeMap<u32, Held>,
     pass: Pass,
@@ -56,42 +50,14 @@ pub(super) struct ItemUsers {
     is_calm: bool,
 }
 
-/// What is planned for the users of the table.
-pub(in crate::world) enum ItemEvent {
-    /// The planned operation with this index begins.
-    Begin(usize),
-    /// The SDK of this call makes its next attempt.
-    Attempt(u32),
-    /// An attempt reaches its gateway.
-    Arrive(Attempt, Box<Intent>),
-    /// An SDK has waited long enough for an attempt.
-    GiveUp(Attempt),
-    /// A gateway notices that the connection of an attempt is closed.
-    Close(Attempt),
-    /// The answer to an attempt reaches its SDK.
-    Reply(Attempt, Reply),
-    /// The pass takes its next step.
-    Pass,
-}
-
 /// Why a request was given to a session.
 enum Purpose {
     /// Nobody needs the result.
     Nothing,
-    /// An edit of a gateway, which had this memory.
-    Edit {
-        attempt: Attempt,
-        memory: u64,
-    },
     /// A native write; `None` for a value that is no item.
     Write(Option<u32>),
     /// A read or a page, which began under this schema.
-    Read {
-        operation: ItemOperation,
-        began_us: u64,
-        settled: Option<Settled>,
-    },
-    Pass,
+    Read { operation: ItemOperation, began_us: u64, settled: Option<Settled> },
 }
 
 impl World {
@@ -112,7 +78,7 @@ impl World {
         };
         for _ in 0..CREATIONS_MAX {
             let request = Request::new(ChangeTables::new(change.clone()));
-            self.ask_for_items(cluster, 0, Purpose::Nothing, request, PATIENCE_US);
+            self.ask_for_items(cluster, 0, Purpose::Nothing, request);
             self.wait_for_clients(cluster, 2 * PATIENCE_US);
             if self.items.table.is_some() {
                 return true;
@@ -127,25 +93,12 @@ impl World {
         let Some(plan) = &self.schedule.extras.items else { return };
         let times_ms: Vec<u64> = plan.operations.iter().map(|it| it.at_ms).collect();
         for (at, at_ms) in times_ms.into_iter().enumerate() {
-            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Items(ItemEvent::Begin(at)));
+            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Items(at));
         }
     }
 
-    pub(super) fn on_item_event(&mut self, cluster: &mut SimulatedCluster, event: ItemEvent) {
-        match event {
-            ItemEvent::Begin(at) => {
-                let plan = self.schedule.extras.items.as_ref().expect("the operation is planned");
-                self.begin_item_operation(cluster, plan.operations[at]);
-            }
-            ItemEvent::Attempt(call) => self.make_attempt(cluster, call),
-            ItemEvent::Arrive(attempt, intent) => {
-                self.on_attempt_arrived(cluster, attempt, *intent)
-            }
-            ItemEvent::GiveUp(attempt) => self.give_up_attempt(cluster, attempt),
-            ItemEvent::Close(attempt) => self.on_attempt_closed(attempt),
-            ItemEvent::Reply(attempt, reply) => self.on_reply(cluster, attempt, reply),
-            ItemEvent::Pass => self.continue_pass(cluster),
-        }
+    pub(super) fn begin_planned_item(&mut self, cluster: &mut SimulatedCluster, at: usize) {
+        self.begin_item_operation(cluster, self.schedule.item_operations()[at]);
     }
 
     fn begin_item_operation(&mut self, cluster: &mut SimulatedCluster, operation: ItemOperation) {
@@ -163,7 +116,7 @@ impl World {
         let (purpose, request) = match operation.action {
             ItemAction::Call(call) => {
                 let intent = self.begin_change_of_item(cluster, operation, call);
-                return self.begin_call(cluster, intent, random);
+                return self.begin_call(cluster, intent);
             }
             ItemAction::Write { deletes, is_idempotent } => {
                 let call = plain_call(if deletes { Effect::Delete } else { Effect::Put });
@@ -185,9 +138,12 @@ impl World {
             ItemAction::SetExpiry(attribute) => {
                 (Purpose::Nothing, self.change_of_expiry(operation.id, attribute))
             }
-            ItemAction::Forget => return self.forget_calls(cluster, machine),
+            ItemAction::Forget => {
+                self.items.gateways.remove(&machine);
+                return self.poll_woken(cluster);
+            }
         };
-        self.ask_for_items(cluster, machine, purpose, request, PATIENCE_US);
+        self.ask_for_items(cluster, machine, purpose, request);
     }
 
     /// Completes a planned change, and enters it in the history.
@@ -212,25 +168,18 @@ impl World {
         self.items.table.and_then(|table| self.tables.get(table)).expect("the table exists")
     }
 
-    fn plan_item_event(&mut self, cluster: &mut SimulatedCluster, delay_us: u64, event: ItemEvent) {
-        self.plan_in(cluster, delay_us, Event::Items(event));
-    }
-
-    /// Gives a request to the session of a machine's gateway. The sessions are those of the other clients, except the
-    /// first one, which is meant to be idle. They outlive the gateways, so an edit may go on after a crash.
+    /// Gives a request to any session but the first, which is meant to be idle.
     fn ask_for_items(
         &mut self,
         cluster: &mut SimulatedCluster,
         machine: usize,
         purpose: Purpose,
         request: Request,
-        for_us: u64,
     ) {
         let last = cluster.client_count() - 1;
         let id = ITEMS_FROM + cluster.new_id();
-        let level = self.items.pass.level().filter(|_| matches!(purpose, Purpose::Pass));
         self.items.requests.insert(id, purpose);
-        self.ask(cluster, last - machine % last.max(1), id, request, level, for_us);
+        self.ask(cluster, last - machine % last.max(1), id, request, None, PATIENCE_US);
     }
 
     pub(super) fn on_item_result(
@@ -238,15 +187,10 @@ impl World {
         cluster: &mut SimulatedCluster,
         id: u64,
         outcome: Result<Answer, OperationError>,
-        service: &Service,
     ) {
         self.tally.on_outcome(&outcome);
         let now_us = cluster.time_us();
         match (self.items.requests.remove(&id).expect("each request has a purpose"), outcome) {
-            (Purpose::Edit { attempt, memory }, outcome) => {
-                self.on_edit_ended(cluster, (attempt, memory), outcome, service);
-            }
-            (Purpose::Pass, outcome) => self.on_pass_result(cluster, outcome),
             (Purpose::Write(Some(id)), Ok(_)) => self.checks.items.on_done(id, now_us),
             (Purpose::Write(None), outcome) => self
                 .checks
@@ -317,9 +261,4 @@ fn rows_of(operation: ItemOperation, page: &Page) -> Vec<(u32, Option<&Sibling>)
         (value.is_some() || is_reached && !items::is_fleeting(number)).then_some((number, value))
     };
     (0..KEYS).filter(|key| key / SORT_KEYS == operation.key / SORT_KEYS).filter_map(row).collect()
-}
-
-/// Whether something with this chance in percent happens.
-fn happens(percent: u64, random: &mut Random) -> bool {
-    random.below(100) < percent
 }

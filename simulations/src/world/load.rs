@@ -73,6 +73,7 @@ impl World {
             || !self.create_object_tables(cluster)
             || !self.create_volumes(cluster)
             || !self.create_tenant(cluster)
+            || !self.create_program_tables(cluster)
         {
             return false;
         }
@@ -84,6 +85,8 @@ impl World {
         self.plan_objects(cluster);
         self.plan_volumes(cluster);
         self.start_tenant(cluster);
+        self.start_programs(cluster);
+        self.start_jobs(cluster);
         self.plan_split(cluster);
         for at in 0..self.schedule.operations.len() {
             let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
@@ -242,7 +245,7 @@ impl World {
                 return self.ask(cluster, client, id | READ, get, Some(Level::One), PATIENCE_US);
             }
             Action::PutIf | Action::PutIfAbsent => {
-                return self.begin_condition(cluster, &operation);
+                return self.begin_condition(cluster, operation);
             }
             Action::Scan => workloads::scans::request(&operation, table),
             _ => return self.submit_write(cluster, &operation, &[]),
@@ -279,15 +282,7 @@ impl World {
             },
             matches!(operation.action, Action::PutIdempotent | Action::PutRestored),
         ));
-        let (_, level) = self.levels(operation);
-        self.ask(
-            cluster,
-            client,
-            u64::from(operation.id) << 2 | WRITE,
-            request,
-            level,
-            PATIENCE_US,
-        );
+        self.ask(cluster, client, u64::from(operation.id) << 2 | WRITE, request, None, PATIENCE_US);
     }
 
     /// Handles the result of a request. The range of its id tells who has sent it. `change` is the id
@@ -335,7 +330,6 @@ impl World {
             Ok(Answer::Written(written)) => {
                 self.ledger.on_written(&operation, &written, now);
                 self.check_lists(cluster, &operation, &written);
-                self.on_condition_written(cluster, &operation, &written);
             }
             Ok(Answer::Changed(changed)) => self.on_key_changed(cluster, &operation, &changed),
             Ok(other) => panic!("{operation:?} is answered by {other:?}"),
@@ -358,10 +352,8 @@ impl World {
         if operation.action == Action::SessionGet {
             return self.ledger.on_session_got(operation, got, &mut self.checks, &truth);
         }
-        let is_weak = self.levels(operation).0.is_some();
-        self.ledger.on_got(operation, (got, is_weak), now, &mut self.checks, &truth);
+        self.ledger.on_got(operation, (got, false), now, &mut self.checks, &truth);
         match operation.action {
-            Action::PutIf | Action::PutIfAbsent => self.on_condition_read(cluster, operation, got),
             Action::ChangeValue | Action::DeleteIfValue => {
                 self.change_read(cluster, operation, got)
             }

@@ -33,6 +33,8 @@ use super::requests::{PATIENCE_US, RECORDS_FROM};
 use super::{Event, World};
 use crate::plan::objects::CHUNK_BYTES;
 use crate::plan::{Datacenters, Delays, ObjectAction, ObjectOperation, Objects};
+use crate::plan::{PASS_MS, Schedule};
+use crate::world::tasks::Role;
 
 /// The names of the bucket and of the ordered table. Their positions are used wherever something exists for both.
 pub(super) const NAMES: [&str; 2] = ["bucket", "ordered"];
@@ -174,25 +176,12 @@ impl World {
         delays: Delays,
         run: impl AsyncFnOnce(User) + 'static,
     ) {
-        let Objects { grace_ms, pass_ms, split_entries, is_time_steady, .. } = *self.objects_plan();
-        let tuning = Tuning {
-            split_entries,
-            hot_entries: 3,
-            merge_entries: split_entries,
-            note_every: 1,
-            chunk_bytes: CHUNK_BYTES,
-            inline_bytes: CHUNK_BYTES as usize / 2,
-            coded_bytes_min: (CHUNK_BYTES / 2).into(),
-            part_bytes_min: 1,
-            grace_ms,
-            multipart_ms: 3 * grace_ms,
-            pass_ms,
-        };
+        let is_time_steady = self.objects_plan().is_time_steady;
+        let tuning = tuning(&self.schedule);
         let id = self.objects.tables[table]
             .and_then(|number| self.tables.get(number))
             .expect("the table was created before the load");
-        let link =
-            self.tasks.link(self.schedule.seed, client as usize % cluster.client_count(), delays);
+        let link = self.link(client as usize % cluster.client_count(), delays, Role::User);
         let directory = Directory::new(
             link.clone(),
             id,
@@ -218,12 +207,32 @@ fn table_of(operation: &ObjectOperation) -> usize {
     }
 }
 
-/// What a node does for a table, until a time.
+/// Tidies a table until a time, as any client may. Several do so at once, with delays.
 async fn work(user: &User, record: &ClusterRecord, counts: Arc<Counts>, until_us: u64) {
     let mut worker = Worker::new(user.directory.clone(), &user.table, counts);
     while user.now_us() < until_us {
         user.sleep(worker.tick_ms()).await;
         // The next tick goes on.
         let _ = worker.tick(record).await;
+    }
+}
+
+/// Sizes and periods that are small enough for a run.
+pub(super) fn tuning(schedule: &Schedule) -> Tuning {
+    let plan = schedule.extras.objects.as_ref();
+    let (grace_ms, pass_ms, split_entries) =
+        plan.map_or((1_000, PASS_MS, 2), |it| (it.grace_ms, it.pass_ms, it.split_entries));
+    Tuning {
+        split_entries,
+        hot_entries: 3,
+        merge_entries: split_entries,
+        note_every: 1,
+        chunk_bytes: CHUNK_BYTES,
+        inline_bytes: CHUNK_BYTES as usize / 2,
+        coded_bytes_min: (CHUNK_BYTES / 2).into(),
+        part_bytes_min: 1,
+        grace_ms,
+        multipart_ms: 3 * grace_ms,
+        pass_ms,
     }
 }

@@ -27,6 +27,8 @@ impl World {
             cluster.log(|| format!("n{} does not start: {error}", node + 1));
             self.tally.failed_starts += 1;
             self.plan_in(cluster, START_AGAIN_US, Event::Start { node });
+        } else {
+            self.start_supervisor(cluster, node);
         }
     }
 

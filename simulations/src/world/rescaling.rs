@@ -11,16 +11,14 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{LabelSearch, Reader};
 
 use super::World;
-use super::tables::name;
 use crate::features::Feature;
-use crate::plan::Rescaled;
-use crate::workloads::items;
+use crate::plan::PlannedTable;
 
 impl World {
     /// The next request for a change of N: its staging, or the start of what is staged. `None` if the table does not exist.
     pub(super) fn rescaling_request(
         &self,
-        table: Rescaled,
+        table: PlannedTable,
         replicas: u8,
         is_uneven: bool,
     ) -> Option<MembersChange> {
@@ -29,12 +27,7 @@ impl World {
         if let Some(staged) = staged.filter(|staged| !staged.is_empty()) {
             return Some(MembersChange::Rescale(staged));
         }
-        let table = match table {
-            Rescaled::Table(position) => record.table(&name(position as usize))?,
-            Rescaled::Volumes => record.table(super::volumes::TABLE)?,
-            Rescaled::Bucket => record.table(super::objects::NAMES[0])?,
-            Rescaled::Items => record.table(items::TABLE)?,
-        };
+        let table = record.table(&table.name())?;
         let mut most = replicas.min(record.members.len() as u8);
         // Most runs should change something.
         if most == table.replicas_max() && !is_uneven {

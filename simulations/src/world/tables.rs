@@ -18,7 +18,7 @@ use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use super::{objects, recovery, tenant, volumes};
 use crate::features::Feature;
 use crate::invariants::settling;
-use crate::plan::{Datacenters, Levels, Rescaled, Table, TableAction, Tracked};
+use crate::plan::{Datacenters, Levels, PlannedTable, Table, TableAction, Tracked};
 use crate::workloads::items;
 
 /// A table that the cluster has created.
@@ -165,7 +165,7 @@ impl World {
     pub(super) fn creation(&self, position: usize) -> Request {
         let (table, datacenters) =
             (&self.schedule.tables[position], self.schedule.datacenters.as_ref());
-        let is_rescaled = self.schedule.membership.rescales(Rescaled::Table(position as u32));
+        let is_rescaled = self.schedule.membership.rescales(PlannedTable::Table(position as u32));
         let level = |exactly| match table.policy {
             _ if is_rescaled => Level::Quorum,
             ConflictPolicy::Latest | ConflictPolicy::Siblings => Level::Exactly(exactly),
@@ -223,21 +223,24 @@ impl World {
                 id: table.id,
                 placement: table.placement(),
                 levels,
-                is_rescaled: self.schedule.membership.rescales(Rescaled::Table(position as u32)),
+                is_rescaled: self
+                    .schedule
+                    .membership
+                    .rescales(PlannedTable::Table(position as u32)),
             });
             self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
         }
         if let Some(plan) =
             self.schedule.extras.items.as_ref().filter(|_| self.items.table.is_none())
         {
-            let is_rescaled = self.schedule.membership.rescales(Rescaled::Items);
+            let is_rescaled = self.schedule.membership.rescales(PlannedTable::Items);
             self.items.table =
                 self.note_further_table(cluster, (items::TABLE, plan.replication), is_rescaled);
         }
         if let Some(plan) =
             self.schedule.extras.volumes.as_ref().filter(|_| self.volumes.table.is_none())
         {
-            let is_rescaled = self.schedule.membership.rescales(Rescaled::Volumes);
+            let is_rescaled = self.schedule.membership.rescales(PlannedTable::Volumes);
             self.volumes.table =
                 self.note_further_table(cluster, (volumes::TABLE, plan.replicas.0), is_rescaled);
         }
@@ -245,11 +248,19 @@ impl World {
             self.tenant.table =
                 self.note_further_table(cluster, (tenant::TABLE, self.tenant_replication()), false);
         }
+        for table in self.program_tables() {
+            if !self.programs.tables.contains_key(&table.name) {
+                let TableOptions { replication, .. } = table.options;
+                let number = self.note_further_table(cluster, (&table.name, replication), false);
+                self.programs.tables.extend(number.map(|number| (table.name, number)));
+            }
+        }
         for (at, name) in objects::NAMES.into_iter().enumerate() {
             if let Some(plan) =
                 self.schedule.extras.objects.as_ref().filter(|_| self.objects.tables[at].is_none())
             {
-                let is_rescaled = at == 0 && self.schedule.membership.rescales(Rescaled::Bucket);
+                let is_rescaled =
+                    at == 0 && self.schedule.membership.rescales(PlannedTable::Bucket);
                 self.objects.tables[at] =
                     self.note_further_table(cluster, (name, plan.replication), is_rescaled);
             }

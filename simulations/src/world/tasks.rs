@@ -1,135 +1,138 @@
-//! Runs async functions in virtual time. Each **task** is a process of a client: it sends its requests through the client's session,
-//! may pause before each, and may die.
+//! Runs async functions in virtual time. Each **task** is a process with the client library. It sends its requests through the session
+//! of a client, may pause before each, and may die. What it has spawned dies with it.
 
-use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+mod link;
+mod roles;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
 
-use quoit_core::random::Random;
-use quoit_objects::{Answered, Cluster, Failed};
-use quoit_ring::Level;
-use quoit_session::{Answer, OperationError, Request, Service};
+use futures_util::future::LocalBoxFuture;
+use quoit_protocol::ClientRequest;
+use quoit_session::{Answer, Instant, OperationError, OperationId, Service};
 use quoit_simulated_cluster::SimulatedCluster;
-use tokio::sync::oneshot;
 
-use crate::plan::{Delays, stream};
-use crate::world::requests::{PATIENCE_US, TASKS_FROM};
-use crate::world::{Event, World};
+pub(super) use self::link::Link;
+use self::link::{Reply, Wish, lock};
+pub(super) use self::roles::Role;
+use super::World;
+use super::events::Event;
+use super::requests::TASKS_FROM;
+use crate::plan::objects::Delays;
 
-/// Maximum number of delays in a task, so that each ends soon after the load.
-const DELAYS_MAX: u64 = 40;
-
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-type Reply = oneshot::Sender<Result<Answered, Failed>>;
+/// How often a task looks whether the pause of its node has ended.
+const RESUMES_US: u64 = 20_000;
 
 #[derive(Default)]
 pub(super) struct Tasks {
     running: BTreeMap<u64, Task>,
-    /// The requests that sessions are carrying out, by their ids, each with its task.
-    asked: BTreeMap<u64, (u64, Reply)>,
+    /// The requests that sessions are carrying out, by their ids.
+    asked: BTreeMap<u64, Asked>,
+    /// The tasks that can go on.
+    woken: Arc<Mutex<BTreeSet<u64>>>,
     /// Number of tasks so far.
     count: u64,
 }
 
 struct Task {
     link: Arc<Link>,
-    future: Pin<Box<dyn Future<Output = ()>>>,
+    /// The function, and what it has spawned.
+    futures: Vec<LocalBoxFuture<'static, ()>>,
 }
 
-/// The cluster, as one task sees it.
-#[derive(Debug)]
-pub(super) struct Link {
-    task: u64,
-    client: usize,
-    delays: Delays,
-    state: Mutex<LinkState>,
-    is_woken: AtomicBool,
-}
-
-#[derive(Debug)]
-struct LinkState {
-    now_us: u64,
-    random: Random,
-    /// What the task has asked for since it was last polled, each with its delay in milliseconds.
-    wishes: Vec<(u64, Wish)>,
-    lines: Vec<String>,
-    requests: u64,
-    delays: u64,
-    failures: u64,
-}
-
-#[derive(Debug)]
-enum Wish {
-    Send(Box<Request>, Option<Level>, Reply),
-    Sleep(oneshot::Sender<()>),
+struct Asked {
+    link: Arc<Link>,
+    message: ClientRequest,
+    reply: Reply,
 }
 
 /// The end of a task's pause.
-pub(super) struct Wake {
-    task: u64,
-    client: usize,
-    wish: Wish,
-}
+pub(super) struct Wake(Arc<Link>, Wish);
 
 impl Tasks {
-    /// The link for the next task.
-    pub(super) fn link(&mut self, seed: u64, client: usize, delays: Delays) -> Arc<Link> {
-        self.count += 1;
-        let random = stream(seed, "task", self.count);
-        let state = LinkState {
-            now_us: 0,
-            random,
-            wishes: Vec::new(),
-            lines: Vec::new(),
-            requests: 0,
-            delays: 0,
-            failures: 0,
-        };
-        Arc::new(Link {
-            task: self.count,
-            client,
-            delays,
-            state: Mutex::new(state),
-            is_woken: AtomicBool::new(false),
-        })
+    /// Whether any task runs that ends by itself.
+    pub(super) fn are_running(&self) -> bool {
+        self.has(|role| !matches!(role, Role::Jobs(_) | Role::Program))
     }
 
-    pub(super) fn are_running(&self) -> bool {
-        !self.running.is_empty()
+    pub(super) fn has(&self, is_it: impl Fn(&Role) -> bool) -> bool {
+        self.running.values().any(|task| is_it(&task.link.role))
     }
 }
 
 impl World {
+    /// The link for the next task.
+    pub(super) fn link(&mut self, client: usize, delays: Delays, role: Role) -> Arc<Link> {
+        self.tasks.count += 1;
+        Link::new(self.tasks.count, client, delays, role, &self.schedule, self.tasks.woken.clone())
+    }
+
+    /// Runs a function as a task without delays. `choice` selects any session but the first, which is meant to be idle.
+    pub(super) fn run_task(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        choice: usize,
+        role: Role,
+        run: impl AsyncFnOnce(Arc<Link>) + 'static,
+    ) {
+        let last = cluster.client_count() - 1;
+        let link = self.link(last - choice % last.max(1), Delays::default(), role);
+        self.spawn(cluster, link.clone(), Box::pin(run(link)));
+    }
+
     pub(super) fn spawn(
         &mut self,
         cluster: &mut SimulatedCluster,
         link: Arc<Link>,
-        future: Pin<Box<dyn Future<Output = ()>>>,
+        future: LocalBoxFuture<'static, ()>,
     ) {
-        let task = link.task;
-        self.tasks.running.insert(task, Task { link, future });
-        self.poll(cluster, task);
+        self.tasks.running.insert(link.task, Task { link: link.clone(), futures: vec![future] });
+        self.poll(cluster, &link);
     }
 
-    /// The request of a task that has ended meanwhile is sent all the same.
-    pub(super) fn wake(
+    /// Ends all tasks with some roles.
+    pub(super) fn kill_tasks(
         &mut self,
         cluster: &mut SimulatedCluster,
-        Wake { task, client, wish }: Wake,
+        is_it: impl Fn(&Role) -> bool,
     ) {
+        let links = self.tasks.running.values().map(|task| task.link.clone());
+        for link in Vec::from_iter(links.filter(|link| is_it(&link.role))) {
+            self.tasks.running.remove(&link.task);
+            self.plan_in(cluster, 0, Event::Wake(Wake(link, Wish::Resume)));
+        }
+    }
+
+    pub(super) fn wake(&mut self, cluster: &mut SimulatedCluster, Wake(link, wish): Wake) {
         match wish {
-            Wish::Send(request, level, reply) => {
+            Wish::Send(_, reply) if reply.is_given_up() => {}
+            Wish::Send(mut operation, reply) => {
+                let pause_us = self.before_request(cluster, &link, &mut operation.request);
+                if pause_us > 0 {
+                    return self.plan_in(
+                        cluster,
+                        pause_us,
+                        Event::Wake(Wake(link, Wish::Send(operation, reply))),
+                    );
+                }
                 let id = TASKS_FROM + cluster.new_id();
-                self.tasks.asked.insert(id, (task, reply));
-                self.note_tenant(id, &request);
-                self.ask(cluster, client, id, *request, level, PATIENCE_US);
+                let message = operation.request.message().clone();
+                operation.deadline = Instant(cluster.time_us() + operation.deadline.0);
+                self.note_request(id, &message);
+                self.tasks.asked.insert(id, Asked { link: link.clone(), message, reply });
+                cluster.submit(link.client, OperationId(id), *operation, self);
             }
             Wish::Sleep(alarm) => {
-                let _ = alarm.send(());
-                self.poll(cluster, task);
+                if alarm.send(()).is_ok() {
+                    self.poll(cluster, &link);
+                }
             }
+            Wish::Visit(visit) => {
+                visit(self, cluster);
+                self.poll_woken(cluster);
+            }
+            Wish::Resume => self.poll(cluster, &link),
         }
     }
 
@@ -140,103 +143,67 @@ impl World {
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
-        let (task, reply) = self.tasks.asked.remove(&id).expect("each request has a task");
-        if let Some(task) = self.tasks.running.get(&task) {
-            task.link.state().failures += u64::from(outcome.is_err());
-        }
-        let change = service.change;
-        let _ = reply.send(
-            outcome
-                .map(|answer| Answered { answer, service })
-                .map_err(|error| Failed { error, change }),
-        );
-        self.poll(cluster, task);
+        let Asked { link, message, reply } =
+            self.tasks.asked.remove(&id).expect("each request has a task");
+        self.after_request(cluster, &link.role, &message, &outcome);
+        link.answer(reply, outcome, service);
+        self.poll(cluster, &link);
     }
 
     /// Lets a task go on until it waits, and then carries out its wishes. A session may answer at once, and so call this again.
-    fn poll(&mut self, cluster: &mut SimulatedCluster, number: u64) {
-        let Some(Task { link, future }) = self.tasks.running.get_mut(&number) else {
-            return;
-        };
-        let (link, waker) = (Arc::clone(link), Waker::from(Arc::clone(link)));
-        link.state().now_us = cluster.time_us();
-        let mut has_ended = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
-        while !has_ended && link.is_woken.swap(false, Ordering::Relaxed) {
-            has_ended = future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+    fn poll(&mut self, cluster: &mut SimulatedCluster, link: &Arc<Link>) {
+        let Tasks { running, woken, asked, .. } = &mut self.tasks;
+        let is_woken = || lock(woken).remove(&link.task);
+        is_woken();
+        if matches!(link.role, Role::Jobs(node) if cluster.is_paused(node)) {
+            return self.plan_in(
+                cluster,
+                RESUMES_US,
+                Event::Wake(Wake(link.clone(), Wish::Resume)),
+            );
         }
-        if has_ended || link.delays.dies_after.is_some_and(|most| link.state().requests > most) {
-            self.tasks.running.remove(&number);
-        }
-        let (wishes, lines) = {
-            let mut state = link.state();
-            (std::mem::take(&mut state.wishes), std::mem::take(&mut state.lines))
-        };
-        lines.into_iter().for_each(|line| cluster.log(|| line));
-        for (delay_ms, wish) in wishes {
-            let is_at_once = delay_ms == 0 && matches!(wish, Wish::Send(..));
-            let wake = Wake { task: number, client: link.client, wish };
-            match is_at_once {
-                true => self.wake(cluster, wake),
-                false => self.plan_in(cluster, delay_ms * 1_000, Event::Wake(wake)),
+        if let Some(Task { futures, .. }) = running.get_mut(&link.task) {
+            link.follow(cluster);
+            let waker = Waker::from(link.clone());
+            loop {
+                futures.retain_mut(|it| {
+                    it.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
+                });
+                let spawned = link.take_spawned();
+                if !is_woken() && spawned.is_empty() {
+                    break;
+                }
+                futures.extend(spawned.into_iter().map(|it| it as LocalBoxFuture<'static, ()>));
+            }
+            if futures.is_empty() || link.must_die() {
+                running.remove(&link.task);
             }
         }
-    }
-}
-
-impl Link {
-    pub(super) fn now_us(&self) -> u64 {
-        self.state().now_us
-    }
-
-    /// Whether a request of the task has failed.
-    pub(super) fn has_failed(&self) -> bool {
-        self.state().failures > 0
-    }
-
-    /// Adds a line to the trace.
-    pub(super) fn log(&self, line: String) {
-        self.state().lines.push(line);
-    }
-
-    fn state(&self) -> MutexGuard<'_, LinkState> {
-        self.state.lock().expect("a run has one thread, and ends with a panic")
-    }
-}
-
-impl std::task::Wake for Link {
-    fn wake(self: Arc<Self>) {
-        self.is_woken.store(true, Ordering::Relaxed);
-    }
-}
-
-impl Cluster for Link {
-    fn perform(&self, request: Request, level: Option<Level>) -> Boxed<Result<Answered, Failed>> {
-        let ((reply, answer), mut state) = (oneshot::channel(), self.state());
-        let is_delayed = self.delays.one_in > 0
-            && state.delays < DELAYS_MAX
-            && state.random.below(self.delays.one_in) == 0;
-        let delay_ms = match is_delayed {
-            true => state.random.below(self.delays.most_ms),
-            false if self.delays.stalls_at == Some(state.requests) => self.delays.most_ms,
-            false => 0,
-        };
-        (state.requests, state.delays) = (state.requests + 1, state.delays + u64::from(is_delayed));
-        state.wishes.push((delay_ms, Wish::Send(Box::new(request), level, reply)));
-        Box::pin(async { answer.await.expect("each request ends") })
+        // What a dying task has spawned never runs.
+        link.take_spawned();
+        let given_up =
+            asked.iter().filter(|(_, it)| it.link.task == link.task && it.reply.is_given_up());
+        let given_up = Vec::from_iter(given_up.map(|(id, _)| OperationId(*id)));
+        for (delay_us, wish) in link.take_wishes() {
+            let is_at_once = delay_us == 0 && !matches!(wish, Wish::Sleep(_));
+            let wake = Wake(link.clone(), wish);
+            if is_at_once {
+                self.wake(cluster, wake)
+            } else {
+                self.plan_in(cluster, delay_us, Event::Wake(wake))
+            }
+        }
+        given_up.into_iter().for_each(|id| cluster.give_up(link.client, id, self));
+        self.poll_woken(cluster);
     }
 
-    fn sleep(&self, ms: u64) -> Boxed<()> {
-        let (alarm, rung) = oneshot::channel();
-        self.state().wishes.push((ms, Wish::Sleep(alarm)));
-        Box::pin(async { rung.await.expect("each pause ends") })
-    }
-
-    fn elapsed_ms(&self) -> u64 {
-        self.now_us() / 1_000
-    }
-
-    fn random(&self) -> u128 {
-        let random = &mut self.state().random;
-        u128::from(random.draw()) << 64 | u128::from(random.draw())
+    /// Lets the tasks go on that others have woken.
+    pub(super) fn poll_woken(&mut self, cluster: &mut SimulatedCluster) {
+        let woken = std::mem::take(&mut *lock(&self.tasks.woken));
+        for number in woken {
+            if let Some(task) = self.tasks.running.get(&number) {
+                self.poll(cluster, &task.link.clone());
+            }
+        }
     }
 }

@@ -1,24 +1,28 @@
 //! Invariant 59: a table that is offered far more than its rate, and is full for a while. Its requests go through the sessions that all
-//! other clients use.
+//! other clients use. An operator also limits other tables, whose users must get along with that. The nodes' job measures the sizes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quoit_objects::Cluster;
 use quoit_objects::table::{Table, key_of};
+use quoit_protocol::ClientRequest;
+use quoit_protocol::TableChange;
 use quoit_protocol::change::KeyCondition;
 use quoit_protocol::quota::Exceeded;
-use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{ConflictPolicy, Epoch, QuotaChange, TableId, TableOptions};
-use quoit_session::{Answer, OperationError, Request, Service};
+use quoit_session::{Answer, OperationError, Service};
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
+use super::tasks::Link;
 use crate::plan::Delays;
+use crate::world::tasks::Role;
 
 pub(super) const TABLE: &str = "tenant";
 /// Number of requests that each client sends at once.
@@ -28,7 +32,7 @@ const BURST: u8 = 24;
 pub(super) struct Tenant {
     /// The number of the table, once it exists.
     pub(super) table: Option<u32>,
-    /// The ids of its operations in progress.
+    /// The ids of the operations in progress that use a limited table.
     operations: BTreeSet<u64>,
     outcomes: Rc<RefCell<Outcomes>>,
 }
@@ -37,6 +41,8 @@ pub(super) struct Tenant {
 struct Outcomes {
     done: u64,
     refused_deletions: u64,
+    /// Whether a key was written that is never deleted.
+    has_data: bool,
 }
 
 impl World {
@@ -61,8 +67,7 @@ impl World {
             &TableChange::Create { name: TABLE.to_owned(), options },
             |world| world.tenant.table.is_some(),
         );
-        let limits =
-            vec![QuotaChange::Rate(NonZeroU64::new(rate)), QuotaChange::Bytes(NonZeroU64::new(1))];
+        let limits = vec![QuotaChange::Rate(NonZeroU64::new(rate))];
         let is_set =
             |world: &Self| world.newest_record().table(TABLE).is_some_and(|it| it.quota.is_set());
         self.tenant_id()
@@ -71,9 +76,15 @@ impl World {
 
     pub(super) fn start_tenant(&mut self, cluster: &mut SimulatedCluster) {
         let (Some(id), until_us) = (self.tenant_id(), self.load_ends_us()) else { return };
+        let tables = Vec::from_iter(
+            self.schedule.extras.limited.iter().map(|it| it.name()).chain([TABLE.to_owned()]),
+        );
+        self.run_task(cluster, 0, Role::User, async move |link| {
+            change_limits(&link, &tables, until_us).await
+        });
         for client in 1..cluster.client_count() {
             let (link, outcomes) = (
-                self.tasks.link(self.schedule.seed, client, Delays::default()),
+                self.link(client, Delays::default(), Role::User),
                 Rc::clone(&self.tenant.outcomes),
             );
             let table = Table { cluster: link.clone(), id };
@@ -83,14 +94,6 @@ impl World {
                 Box::pin(async move {
                     while link.now_us() < until_us {
                         offer(&table, &outcomes).await;
-                        if client == 1 {
-                            let measured = change_of(
-                                id,
-                                vec![QuotaChange::Measured(link.random() as u64 % 2)],
-                            );
-                            let _ =
-                                link.perform(Request::new(ChangeTables::new(measured)), None).await;
-                        }
                         link.sleep(500).await;
                     }
                 }),
@@ -98,9 +101,53 @@ impl World {
         }
     }
 
-    pub(super) fn note_tenant(&mut self, id: u64, request: &Request) {
-        if request.message().head().is_some_and(|head| Some(head.table) == self.tenant_id()) {
+    pub(super) fn note_request(&mut self, id: u64, request: &ClientRequest) {
+        let Some(record) = self.record.as_ref().filter(|_| self.tenant.table.is_some()) else {
+            return;
+        };
+        let mut tables = Vec::from_iter(request.head().map(|head| head.table));
+        if let ClientRequest::Transact(call) = request {
+            tables.extend(call.steps.iter().map(|step| step.table));
+        }
+        let is_limited = |name: &str| {
+            name == TABLE || self.schedule.extras.limited.iter().any(|it| it.name() == name)
+        };
+        if tables
+            .into_iter()
+            .any(|id| record.table_or_owner(id).is_none_or(|it| is_limited(&it.name)))
+        {
             self.tenant.operations.insert(id);
+        }
+    }
+
+    /// Whether the job has found that the tenant's table is full, if it has any data.
+    pub(super) fn is_tenant_measured(&self) -> bool {
+        let quota = self.newest_record().table(TABLE).map(|it| it.quota);
+        !self.tenant.outcomes.borrow().has_data || quota.is_none_or(|it| it.is_full)
+    }
+
+    /// Removes the limits of the other tables, so that the final phase can use them. The tenant gets one for the job to find.
+    pub(super) fn lift_quotas(&mut self, cluster: &mut SimulatedCluster) {
+        if let Some(table) = self.tenant_id() {
+            let change = change_of(table, vec![QuotaChange::Bytes(NonZeroU64::new(1))]);
+            self.change_until(cluster, &change, |world| {
+                world.newest_record().table(TABLE).is_none_or(|it| it.quota.bytes_max.is_some())
+            });
+        }
+        for name in Vec::from_iter(self.schedule.extras.limited.iter().map(|it| it.name())) {
+            let limited = |world: &Self| {
+                world.newest_record().table(&name).filter(|it| it.quota.is_set()).map(|it| it.id)
+            };
+            if let Some(table) = limited(self) {
+                let changes = vec![QuotaChange::Rate(None), QuotaChange::Bytes(None)];
+                let change = TableChange::ChangeQuota {
+                    name: name.clone(),
+                    table,
+                    changes,
+                    since: self.newest_record().epoch,
+                };
+                self.change_until(cluster, &change, |world| limited(world).is_none());
+            }
         }
     }
 
@@ -131,7 +178,7 @@ impl World {
             * seconds
             * self.schedule.datacenters.as_ref().map_or(1, |it| u64::from(it.count()))
             + starts as u64;
-        let Outcomes { done, refused_deletions } = *self.tenant.outcomes.borrow();
+        let Outcomes { done, refused_deletions, .. } = *self.tenant.outcomes.borrow();
         self.checks.quotas.expect(done <= most, || {
             format!("{done} requests are done, and the rate allows {most}")
         });
@@ -148,15 +195,35 @@ fn change_of(table: TableId, changes: Vec<QuotaChange>) -> TableChange {
 /// Sends puts and deletions at once, and counts their outcomes.
 async fn offer(table: &Table, outcomes: &RefCell<Outcomes>) {
     let requests = (0..BURST).map(async |key| {
-        let value =
-            table.cluster.random().is_multiple_of(2).then_some(Bytes::from_static(b"value"));
+        let value = (key == 0 || table.cluster.random().is_multiple_of(2))
+            .then_some(Bytes::from_static(b"value"));
         let outcome =
             table.set_if(key_of(vec![b'a' + key]), value.clone(), KeyCondition::Any).await;
         let mut outcomes = outcomes.borrow_mut();
+        outcomes.has_data |= key == 0 && outcome.is_ok();
         outcomes.done += u64::from(outcome.is_ok());
         outcomes.refused_deletions += u64::from(
             value.is_none() && outcome.is_err_and(|it| it.exceeded() == Some(Exceeded::Bytes)),
         );
     });
     join_all(requests).await;
+}
+
+/// Limits the rates of some tables, and from time to time the size of one. The job measures at once when it begins.
+async fn change_limits(link: &Arc<Link>, tables: &[String], until_us: u64) {
+    let change = async |name: &str, change| {
+        if let Ok(table) = link.library().table_now(name).await {
+            let _ = table.change_quota([change]).await;
+        }
+    };
+    for name in tables.iter().filter(|name| *name != TABLE) {
+        change(name, QuotaChange::Rate(NonZeroU64::new(link.pick(&[200, 2_000])))).await;
+    }
+    while link.now_us() < until_us {
+        let name = link.pick(tables);
+        for bytes_max in [NonZeroU64::new(1), None] {
+            link.sleep(2_000 + link.below(2_000)).await;
+            change(&name, QuotaChange::Bytes(bytes_max)).await;
+        }
+    }
 }

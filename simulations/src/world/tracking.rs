@@ -15,21 +15,17 @@ mod watchers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_core::lane::LaneId;
-use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, LaneCount, Phase, TrackingChange};
 use quoit_ring::{ClusterRecord, Epoch, Table, TableId};
-use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::layout::StoredKey;
 
-use self::queries::Query;
 pub(super) use self::rounds::{is_majority, stored_key};
-use self::watchers::Watch;
-use super::requests::{PATIENCE_US, TRACKING_FROM};
+use super::tasks::Role;
 use super::{Event, World, tables};
 
 use crate::features::Feature;
-use crate::plan::{Switch, Tracked, Tracking, stream};
+use crate::plan::{Switch, Tracked, Tracking};
 use crate::workloads::indexes::INDEXES;
 use crate::workloads::items;
 
@@ -42,14 +38,12 @@ pub(super) struct TrackingUsers {
     tracked_since: BTreeMap<TableId, Epoch>,
     /// The numbers of the tables whose hidden tables a loss may have harmed.
     pub(super) exposed: BTreeSet<u32>,
-    /// The requests that sessions are carrying out, by their ids.
-    requests: BTreeMap<u64, Purpose>,
     /// Whether the faults have ended. Watchers stop then.
     is_calm: bool,
     /// Whether no event waits, so that global indexes cannot lag.
     are_publishers_done: bool,
-    /// Whether a request of the final phase has failed.
-    has_failed: bool,
+    /// Why a read of the final phase has failed.
+    failure: Option<String>,
 }
 
 /// A feed as the newest record had it last.
@@ -68,16 +62,8 @@ pub(in crate::world) enum TrackingEvent {
     Switch(usize),
     /// The planned query with this index begins.
     Query(usize),
-    /// A watcher sends its next request.
-    Watch(Box<Watch>),
-}
-
-/// Why a request was given to a session.
-enum Purpose {
-    /// Nobody needs the result.
-    Nothing,
-    Watch(Box<Watch>),
-    Query(Box<Query>),
+    /// The watcher with this index begins.
+    Watch(usize),
 }
 
 impl World {
@@ -95,10 +81,7 @@ impl World {
             plan.changes.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Switch(at)));
         let queries =
             plan.queries.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Query(at)));
-        let seed = self.schedule.seed;
-        let watchers = (0..).zip(&plan.watchers).map(|(number, table)| {
-            (0, TrackingEvent::Watch(Box::new(Watch::new(*table, stream(seed, "watcher", number)))))
-        });
+        let watchers = (0..plan.watchers.len()).map(|at| (0, TrackingEvent::Watch(at)));
         for (at_ms, event) in changes.chain(queries).chain(watchers) {
             self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Tracking(event));
         }
@@ -114,28 +97,13 @@ impl World {
             TrackingEvent::Switch(at) => {
                 let planned = self.tracking_plan().changes[at];
                 cluster.log(|| format!("TRACKING {planned:?}"));
-                let request = Request::new(ChangeTables::new(TableChange::Track {
-                    name: name(planned.table),
-                    tracking: vec![self.change_of(planned.table, planned.switch)],
-                    since: self.newest_record().epoch,
-                }));
-                self.ask_for_tracking(cluster, at, Purpose::Nothing, request);
+                let change = self.change_of(planned.table, planned.switch);
+                self.run_task(cluster, at, Role::User, async move |link| {
+                    let _ = link.library().change_tracking(&name(planned.table), [change]).await;
+                });
             }
             TrackingEvent::Query(at) => self.begin_planned_query(cluster, at),
-            TrackingEvent::Watch(watch) => self.continue_watch(cluster, watch),
-        }
-    }
-
-    pub(super) fn on_tracking_result(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        id: u64,
-        outcome: Result<Answer, OperationError>,
-    ) {
-        match self.tracking.requests.remove(&id).expect("each request has a purpose") {
-            Purpose::Nothing => {}
-            Purpose::Watch(watch) => self.on_watch_result(cluster, watch, outcome),
-            Purpose::Query(query) => self.on_query_result(cluster, query, outcome),
+            TrackingEvent::Watch(at) => self.begin_watcher(cluster, at),
         }
     }
 
@@ -174,6 +142,7 @@ impl World {
             !self.tables.is_dropped(number)
                 && !self.ledger.may_have_lost(number)
                 && !self.tracking.exposed.contains(&number)
+                && !self.programs.has(number)
         })
     }
 
@@ -195,19 +164,6 @@ impl World {
                 TrackingChange::DropIndex(INDEXES[index as usize].name.to_owned())
             }
         }
-    }
-
-    /// Gives a request to a session that `choice` selects. The first session is meant to be idle.
-    fn ask_for_tracking(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        choice: usize,
-        purpose: Purpose,
-        request: Request,
-    ) {
-        let (last, id) = (cluster.client_count() - 1, TRACKING_FROM + cluster.new_id());
-        self.tracking.requests.insert(id, purpose);
-        self.ask(cluster, last - choice % last.max(1), id, request, None, PATIENCE_US);
     }
 
     fn count_tracking(&mut self, what: &'static str, count: usize) {

@@ -16,6 +16,7 @@ use self::user::User;
 use super::{Event, World};
 use crate::invariants::volumes::History;
 use crate::plan::{Datacenters, Delays};
+use crate::world::tasks::Role;
 
 /// The name of the table, and of its first volume.
 pub(super) const TABLE: &str = "disk";
@@ -102,7 +103,7 @@ impl World {
             .table
             .and_then(|number| self.tables.get(number))
             .expect("the table was created before the load");
-        let link = self.tasks.link(self.schedule.seed, client, delays);
+        let link = self.link(client, delays, Role::User);
         let volumes = Volumes::new(link.clone(), id, self.newest_record());
         let user = User {
             link: link.clone(),

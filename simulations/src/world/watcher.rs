@@ -11,7 +11,7 @@ use quoit_simulated_cluster::{
 
 use super::access::ADMINISTRATOR;
 use super::operator::OPERATOR;
-use super::requests::{CALLS_FROM, ITEMS_FROM, TASKS_FROM, TRACKING_FROM};
+use super::requests::{CALLS_FROM, ITEMS_FROM, TASKS_FROM};
 use super::shards::SPLITTER;
 use super::{World, layout};
 use crate::invariants::moves;
@@ -34,6 +34,8 @@ impl Watcher for World {
     fn on_ended(&mut self, cluster: &mut SimulatedCluster, node: usize, ending: Ending) {
         self.note_unsynced_loss(cluster, node, ending);
         self.checks.promises.on_ended(node);
+        self.kill_tasks(cluster, |role| role.node() == Some(node));
+        self.items.gateways.remove(&node);
     }
 
     fn on_left(&mut self, cluster: &mut SimulatedCluster, node: usize) {
@@ -93,7 +95,6 @@ impl Watcher for World {
         // A stopped shard follows records only in memory, and nothing depends on them.
         if cluster.shard(at).core.stop_reason().is_none() {
             self.observe_record(cluster, at, record);
-            self.plan_pass(cluster);
         }
     }
 
@@ -141,11 +142,8 @@ impl Watcher for World {
         if operation.0 >= CALLS_FROM {
             return self.on_call_result(cluster, operation.0, outcome, service.transaction);
         }
-        if operation.0 >= TRACKING_FROM {
-            return self.on_tracking_result(cluster, operation.0, outcome);
-        }
         if operation.0 >= ITEMS_FROM {
-            return self.on_item_result(cluster, operation.0, outcome, &service);
+            return self.on_item_result(cluster, operation.0, outcome);
         }
         self.note_coordinator(operation, service.coordinator);
         self.on_result(cluster, operation, outcome, service.change);

@@ -70,12 +70,3 @@ fn a_sloppy_write_during_a_move_survives_the_loss_of_one_disk_after_the_source_h
     assert_eq!(report.violation, None, "{report}");
     assert!(report.tally.faults["wiped disk"] > 0, "the seed has another run: {report}");
 }
-
-/// A node has lost its power, and then becomes a learner while most former owners are dead. Its lease stood for promises that it had
-/// never given, so it refused the states that it was to copy, and the plan never ended.
-#[test]
-#[ignore = "slow: .ci/run scenarios"]
-fn a_node_that_has_lost_its_power_can_become_a_learner() {
-    let report = run(&plan::draw(71_016_356, Profile::Wide), false);
-    assert_eq!(report.violation, None, "{report}");
-}

@@ -37,8 +37,9 @@ pub use annexes::remove_orphans;
 pub use manifest::{
     MANIFEST_FILE, Manifest, ManifestError, NameError, SnapshotFile, SnapshotName, TablePolicy,
 };
+pub use quoit_storage::store::FrozenShards;
 pub use read::{FileDamage, ReadError, Snapshot};
-pub use shards::{FrozenShards, split_file_name};
+pub use shards::split_file_name;
 
 use crate::file_operations::{FileOperations, FileSystem};
 use crate::tables::HeldTables;

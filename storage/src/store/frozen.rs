@@ -7,6 +7,8 @@
 //! A snapshot whose files were damaged afterwards has **gaps**. In a gap, a row may be outdated and an absent key may be lost, so
 //! neither has such a time.
 
+pub(super) mod shards;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -102,6 +104,11 @@ pub struct Frozen {
 }
 
 impl Frozen {
+    /// A running store as it is now. `engine` has its tables of this moment, and does not change any more. For the simulator.
+    pub fn of_running(reader: &super::Reader, engine: Arc<dyn Engine>) -> Self {
+        Self { engine, vnodes: Some(Vnodes::clone(&reader.vnodes.get())), gaps: Vec::new() }
+    }
+
     /// Opens a frozen store from its tables and the state that [`super::Maintainer::freeze`] returned with them.
     ///
     /// # Errors

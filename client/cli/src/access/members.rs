@@ -1,7 +1,5 @@
 //! Asks the members which access rules they enforce, changes the rules, and waits until the change has reached them all.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use quoit_admin::{STATUS_PATIENCE, list_text};
 use quoit_client::{Client, MembersError};
@@ -9,7 +7,7 @@ use quoit_protocol::FailureCode;
 use quoit_protocol::access::{AccessAction, AccessAnswer, FileQuestion};
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Epoch, NodeId};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::command;
 use crate::failure::CommandError;

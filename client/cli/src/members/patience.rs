@@ -10,7 +10,7 @@ use crate::failure::{CommandError, one_line};
 use crate::output::note;
 
 /// The pauses between the attempts.
-const PAUSES: Backoff = Backoff::new(100, 500);
+const PAUSES: Backoff = Backoff::new(100, 1_000);
 /// Time for which a command waits without saying why. Most waits are shorter.
 const QUIET_FOR: Duration = Duration::from_secs(2);
 

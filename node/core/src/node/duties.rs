@@ -17,6 +17,15 @@ macro_rules! duties {
         enum Duty { $($duty),* }
 
         const DUTIES: &[Duty] = &[$(Duty::$duty),*];
+
+        impl NodeCore {
+            /// Latest instant for the next event: if nothing else happens before, pass [`crate::Event::Tick`] then.
+            pub fn next_deadline(&self) -> Option<Instant> {
+                // Every batch of events ends here. Without a loop, each match shrinks to its arm.
+                let all = [$(self.deadline_of(Duty::$duty).filter(|_| self.may_do(Duty::$duty))),*];
+                all.into_iter().flatten().min()
+            }
+        }
     };
 }
 
@@ -30,11 +39,6 @@ duties! {
 }
 
 impl NodeCore {
-    /// Latest instant for the next event: if nothing else happens before, pass [`crate::Event::Tick`] then.
-    pub fn next_deadline(&self) -> Option<Instant> {
-        DUTIES.iter().filter(|it| self.may_do(**it)).filter_map(|it| self.deadline_of(*it)).min()
-    }
-
     /// Does everything that is due.
     pub(super) fn on_deadline(&mut self, now: Now, effects: &mut Effects) {
         for &duty in DUTIES {
@@ -59,7 +63,7 @@ impl NodeCore {
             || self.cluster.continuity.is_confirmed()
     }
 
-    #[inline]
+    #[inline(always)]
     fn deadline_of(&self, duty: Duty) -> Option<Instant> {
         let shard = &self.shard;
         match duty {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use quoit_protocol::AskRepair;
 use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::feed::lag_entry;
 use quoit_protocol::status::{
     DISK_FREE_BYTES, DISK_SIZE_BYTES, HintStatus, MemberStatus, NodeStatus, RepairStatus,
@@ -117,6 +118,7 @@ impl NodeCore {
             clock_offset_ms: self.cluster.liveness.offset_ms(node, now),
         });
         let mut counters = self.counters().named();
+        counters.extend(self.shard().is_first().then(|| (DOUBTS_EXPIRIES.to_owned(), 1)));
         counters.extend(self.shard.sweeps.entries());
         counters.extend(self.observer.load.named_refusals());
         let (refills, config) = (&mut self.observer.refills, &self.cluster.config);
@@ -163,6 +165,7 @@ impl NodeCore {
             scrub,
             repair: None,
             activity: None,
+            jobs: Vec::new(),
         }
     }
 

@@ -74,6 +74,8 @@ pub(super) struct Call {
     paused_until: Option<Instant>,
     /// The key of the decision, once the record has its table.
     decision: Option<DecisionKey>,
+    /// The tables of decisions that this phase asks before that of the home. The last one is being asked.
+    other_homes: Vec<TableId>,
     /// The latest try.
     owner: Option<Try>,
     /// Whether the latest try may have intents for which no ending has begun.
@@ -124,6 +126,7 @@ impl Call {
             stage: 0,
             paused_until: None,
             decision: None,
+            other_homes: Vec::new(),
             owner: None,
             holds_keys: false,
             tries: 0,

@@ -89,7 +89,7 @@ impl From<WatchError> for Error {
             WatchError::BeyondEnd => Self::invalid(
                 "Invalid ShardIterator: it is beyond the end of its shard, so the cluster may have lost records",
             ),
-            other => Self::new(Kind::ServiceUnavailable, with_sources(&other)),
+            other => by_class(other.class(), &other),
         }
     }
 }

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use quoit_client::TableSchema;
+use quoit_client::runtime::Backoff;
+use quoit_client::{Client, TableId};
 use serde_json::json;
+use tokio::time::sleep;
 use tokio::time::timeout;
 
 use super::definitions::ATTRIBUTE_NAME;
@@ -17,7 +20,7 @@ use crate::operation::{Operation, Request};
 use crate::reply::Reply;
 use crate::table_name::TableName;
 
-/// How long UpdateTimeToLive works on the pass before it answers.
+/// How long UpdateTimeToLive waits for the pass before it answers.
 const PASS_TIMEOUT: Duration = Duration::from_secs(1);
 
 structure! {
@@ -64,10 +67,10 @@ impl Operation for ExpiryChange {
         let mut catalog = Catalog::for_changing(context, &self.table).await?;
         let apply = |table: &mut StoredTable| self.apply(&mut table.schema).map(|()| Vec::new());
         let change = catalog.change(context, &self.table, apply);
-        audited(context, &self.table, change).await?;
-        // So a small table is never seen as pending. The nodes' workers make the pass of any other one.
-        let name = self.table.in_record();
-        let _ = timeout(PASS_TIMEOUT, Box::pin(catalog.client.settle_expiry(&name))).await;
+        let table = audited(context, &self.table, change).await?.id;
+        // So a small table is never seen as pending.
+        context.gateway.host().hasten_jobs(table);
+        let _ = timeout(PASS_TIMEOUT, wait_for_pass(&catalog.client, table)).await;
         let specification = json!({ "Enabled": self.is_enabled, "AttributeName": self.attribute });
         Ok(Reply::of(&json!({ "TimeToLiveSpecification": specification })))
     }
@@ -110,5 +113,16 @@ impl Operation for ExpiryDescription {
             description["AttributeName"] = attribute.into();
         }
         Ok(Reply::of(&json!({ "TimeToLiveDescription": description })))
+    }
+}
+
+async fn wait_for_pass(client: &Client, table: TableId) {
+    for pause in Backoff::new(10, 50) {
+        sleep(pause).await;
+        let Ok(record) = client.refresh_record().await else { continue };
+        let schema = record.table_by_id(table).and_then(|table| table.schema.as_deref());
+        if !schema.is_some_and(|it| it.is_expiry_pending) {
+            return client.wait_for_members(&record).await;
+        }
     }
 }

@@ -7,6 +7,7 @@ import * as lookup from "./lookup.js";
 import * as nodes from "./nodes.js";
 import * as plan from "./plan.js";
 import * as ring from "./ring.js";
+import * as jobs from "./jobs.js";
 import * as tracking from "./tracking.js";
 import { age, bytes, count, dot, element, grouped, key, learn, meter, sum, table, time } from "./words.js";
 
@@ -96,6 +97,7 @@ function show(overview) {
   details.show(overview.nodes.find((node) => node.node === chosen));
   showTables(overview);
   tracking.show(overview);
+  jobs.show(overview);
   lookup.offer(overview.tables);
   lookup.showOwners(found, overview.nodes);
   showKeys(overview);

@@ -1,6 +1,6 @@
 //! The options of a table with a schema, in the requests that create and alter tables.
 
-use quoit_admin::{create_table, new_schema, parse_key_attribute};
+use quoit_admin::{new_schema, parse_key_attribute};
 use quoit_client::TableSchema;
 use quoit_client::{SchemaKeys, TableChangeError, TableOptions};
 use serde_json::Value as Json;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quoit_client::WallTime;
-use quoit_client::objects::ObjectInfo;
+use quoit_client::rules::{LifecycleRule, ObjectEnd};
 
 use crate::address::check_key_length;
 use crate::date::{iso, midnight};
@@ -16,7 +16,6 @@ const ID_BYTES_MAX: usize = 255;
 const DELETE_MARKERS: &str = "ExpiredObjectDeleteMarker";
 const OLD_VERSIONS: &str = "NoncurrentVersionExpiration";
 const OLD_VERSION_FIELDS: [&str; 2] = ["NoncurrentDays", "NewerNoncurrentVersions"];
-const DAY_MS: u64 = 86_400_000;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rules(pub(super) Vec<Rule>);
@@ -185,26 +184,14 @@ impl Rule {
         self.expiry.is_some() || self.abort_days.is_some()
     }
 
-    /// When an object expires by this rule.
-    pub(super) fn expiry(&self, key: &str, info: &ObjectInfo) -> Option<WallTime> {
-        match self.expiry.filter(|_| key.starts_with(&self.prefix))? {
-            Expiry::Days(days) => Some(midnight_after(info.modified, days)),
-            Expiry::Date(date) => Some(date),
+    /// What the rule deletes, if it is enabled.
+    pub(super) fn effect(&self) -> LifecycleRule {
+        let end = self.expiry.and_then(|expiry| match expiry {
+            Expiry::Days(days) => Some(ObjectEnd::Days(days)),
+            Expiry::Date(date) => Some(ObjectEnd::Date(date)),
             Expiry::DeleteMarkers(_) => None,
-        }
-    }
-
-    pub(super) fn can_expire_by(&self, now: WallTime) -> bool {
-        self.expiry.is_some_and(|expiry| match expiry {
-            Expiry::Days(_) => true,
-            Expiry::Date(date) => date <= now,
-            Expiry::DeleteMarkers(_) => false,
-        })
-    }
-
-    /// When an upload that began at this time is aborted.
-    pub(super) fn abortion(&self, initiated: WallTime) -> Option<WallTime> {
-        self.abort_days.map(|days| midnight_after(initiated, days))
+        });
+        LifecycleRule { prefix: self.prefix.clone(), end, abort_days: self.abort_days }
     }
 }
 
@@ -248,14 +235,10 @@ fn days(count: i32) -> Result<u32, Error> {
         .ok_or_else(|| Code::InvalidArgument.with("A number of days must be a positive integer."))
 }
 
-/// As in S3: the first midnight in UTC at which this number of days has passed.
-fn midnight_after(time: WallTime, days: u32) -> WallTime {
-    WallTime((time.0.div_ceil(DAY_MS) + u64::from(days)).saturating_mul(DAY_MS))
-}
-
 #[cfg(test)]
 mod tests {
     use quoit_client::objects::Etag;
+    use quoit_client::objects::ObjectInfo;
 
     use super::*;
 
@@ -284,13 +267,13 @@ mod tests {
         let info = ObjectInfo::new(
             0,
             Etag::of(b""),
-            WallTime(midnight("2014-01-15").unwrap().0 + DAY_MS / 2),
+            WallTime(midnight("2014-01-15").unwrap().0 + 12 * 3_600_000),
         );
         assert_eq!(
-            rules.0[0].expiry("logs/a", &info).map(iso).as_deref(),
+            rules.0[0].effect().expiry("logs/a", &info).map(iso).as_deref(),
             Some("2014-01-19T00:00:00.000Z")
         );
-        assert_eq!(rules.0[0].expiry("log", &info), None);
+        assert_eq!(rules.0[0].effect().expiry("log", &info), None);
         assert_eq!(Rules::parse(&rules.text()), rules);
     }
 

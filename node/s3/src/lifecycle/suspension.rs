@@ -1,7 +1,5 @@
 //! Disables the rules that delete objects, for a restore. Restored objects keep their age, so such a rule may delete them at once.
 
-use quoit_client::WallTime;
-
 use super::rules::Rules;
 
 /// The lifecycle rules of a bucket, without their deletions.
@@ -18,9 +16,7 @@ impl Suspension {
     pub fn of(setting: &str) -> Option<Self> {
         let mut all = Rules::parse(setting);
         let mut rules = Vec::new();
-        for rule in
-            all.0.iter_mut().filter(|it| it.is_enabled && it.can_expire_by(WallTime(u64::MAX)))
-        {
+        for rule in all.0.iter_mut().filter(|it| it.is_enabled && it.effect().end.is_some()) {
             rule.is_enabled = false;
             rules.push(rule.id.clone());
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use quoit_core::operation::not_done;
 use quoit_protocol::access::{AccessAnswer, FileQuestion};
-use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::status::NodeStatus;
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::access::{Access, Revocation};
@@ -60,7 +59,6 @@ impl EventLoop {
         fingerprints.report(status);
         status.problems.extend(problem.clone());
         status.problems.extend(self.metrics.job_problems());
-        status.counters.push((DOUBTS_EXPIRIES.to_owned(), 1));
     }
 
     pub(super) fn answer_from_files(

@@ -97,6 +97,9 @@ impl EventLoop {
                 self.report_files(status);
                 status.problems.extend(self.directories.idle_problems());
                 self.backups.report(status);
+                if self.callers.knows_jobs(connection) {
+                    status.jobs = self.metrics.jobs();
+                }
                 if let Some(activity) = &mut status.activity {
                     activity.measured = self.metrics.measured();
                     self.callers.withhold_apis(connection, &mut activity.measured);

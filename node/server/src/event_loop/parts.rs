@@ -130,8 +130,8 @@ pub trait RecordFollower: Send + Sync {
     /// Sets the members, with the addresses at which they may be dialled.
     fn set_members(&self, members: &[Member]);
 
-    /// Sets the version of the record, and whether its tables need workers.
-    fn set_epoch(&self, epoch: Epoch, needs_workers: bool);
+    /// Sets the version of the record, and the record if there is one.
+    fn set_epoch(&self, epoch: Epoch, record: Option<&quoit_ring::ClusterRecord>);
 
     /// Handles the revocation of a further certificate, which [`RecordedRules::revoked`] already contains.
     fn on_revocation(&self);

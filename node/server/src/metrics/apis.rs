@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
@@ -14,12 +15,13 @@ use super::latency_histogram;
 
 type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
-/// The series `api_requests`, `api_request_seconds` and `worker_chores`.
+/// The series `api_requests`, `api_request_seconds`, `worker_chores` and `failing_jobs`.
 #[derive(Debug)]
 pub(super) struct ApiSeries {
     requests: Family<Labels<3>, Counter>,
     seconds: Family<Labels<2>, Histogram>,
     chores: Family<Labels<1>, Counter>,
+    pub(super) failing_jobs: Gauge,
 }
 
 impl ApiSeries {
@@ -28,6 +30,7 @@ impl ApiSeries {
             requests: Family::default(),
             seconds: Family::new_with_constructor(latency_histogram),
             chores: Family::default(),
+            failing_jobs: Gauge::default(),
         };
         registry.register(
             "api_requests",
@@ -43,6 +46,11 @@ impl ApiSeries {
             "worker_chores",
             "Background work for ordered tables, buckets and volumes, by kind",
             series.chores.clone(),
+        );
+        registry.register(
+            "failing_jobs",
+            "Background jobs of this node that keep failing",
+            series.failing_jobs.clone(),
         );
         series
     }

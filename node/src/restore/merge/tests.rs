@@ -2,16 +2,21 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use quoit_core::decision::Decision;
+use quoit_ring::NodeId;
 use quoit_ring::layout::Layout;
 use quoit_ring::{
     ClusterId, ConfigurationNumber, ConflictPolicy, Epoch, Member, Placement, RingKey, ShardCount,
     Table, TableOptions, VnodeCount, WallTime, Zone,
 };
+use quoit_storage::store::FrozenShards;
 use quoit_storage::store::{
     self, Change, FallbackWrite, Frozen, Mutation, MutationOutcome, Opened, StoreOptions,
 };
 use quoit_storage::twin::disk::TwinDisk;
 use quoit_storage::twin::engine::TwinTables;
+use quoit_storage::version::Version;
 use quoit_storage::version::{Actor, Dot, VersionVector};
 
 use super::*;

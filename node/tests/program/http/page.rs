@@ -210,6 +210,10 @@ async fn shows_thirty_nodes(page: &mut Browser) {
         texts(page, "#tracked td").await[..5],
         ["orders", "active", indexes, "2\u{a0}min\u{a0}5\u{a0}s", "3.0 KiB"]
     );
+    assert_eq!(
+        texts(page, "#job-list td").await,
+        ["expiry", "orders", "n2", "failing", "7 items read", "no <i>key</i>"]
+    );
     assert_eq!(texts(page, "#problems summary").await, ["3 more problems"]);
     assert_eq!(texts(page, "main img, h3 b, h4 i, #tracked i").await, [""; 0]);
     for width in [390, 940, 1200] {

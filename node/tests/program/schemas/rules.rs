@@ -3,7 +3,8 @@
 use quoit_client::objects::{Attributes, BucketOptions, Multipart, Put};
 use quoit_client::rules::ExpiryPass;
 use quoit_client::{ClientBuilder, KeyAction, KeyCondition, NodeId, WallTime, blocking};
-use quoit_s3::lifecycle::{Pass, SETTING};
+use quoit_s3::lifecycle::{SETTING, enabled_rules};
+use quoit_workers::LifecyclePass as Pass;
 
 use super::*;
 
@@ -20,7 +21,10 @@ pub(super) fn check_lifecycle(up: &Up) {
             client.create_bucket("logs", BucketOptions::default()).await.expect("all are up");
         let set_rules = async |text: Option<&str>| {
             bucket.configure(SETTING, text.map(str::to_owned)).await.expect("all are up");
-            Pass::of(&client.table("logs").await.expect("it exists"))
+            Pass::of(
+                &client.table("logs").await.expect("it exists"),
+                enabled_rules(text.unwrap_or_default()),
+            )
         };
         let left_after = async |mut pass: Pass| {
             pass.advance(WallTime(LATE * 1_000), &|| ()).await.expect_err("work is left");

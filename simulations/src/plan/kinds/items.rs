@@ -25,7 +25,14 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         has_large_items: random.below(4) == 0,
     };
     let replicas = (schedule.tables[0].replication, Vec::new());
-    schedule.extras.items = Some(Items::draw(schedule.seed, replicas, load));
+    let mut items = Items::draw(schedule.seed, replicas, load);
+    if schedule.seed % 5 == 3 {
+        items.is_unlucky = true;
+        // No later write hides what the pass for this change does.
+        let (id, action) = (narrow(items.operations.len() as u64), ItemAction::SetExpiry(Some(1)));
+        items.operations.push(ItemOperation { at_ms: LENGTH_MS + 10, id, key: 0, action });
+    }
+    schedule.extras.items = Some(items);
     if random.below(3) > 0 {
         // A floor that rises within seconds cuts all lists of changes, so most repetitions would end as unknown.
         schedule.rarities.settle_behind_ms = Rarities::default().settle_behind_ms;

@@ -3,7 +3,7 @@
 use super::{Run, pick};
 use crate::features::Feature;
 use crate::plan::kinds::draw_move_fault;
-use crate::plan::{Command, Rescaled, Table, narrow};
+use crate::plan::{Command, PlannedTable, Table, narrow};
 
 /// Time that the load gets for each change, in milliseconds.
 const CHANGE_MS: u64 = 8_000;
@@ -19,10 +19,11 @@ pub(super) fn plan(run: &mut Run) {
     let asks_majority = |it: &Table| [it.read, it.write] == [it.replication / 2 + 1; 2];
     let is_fit = |it: &Table| !it.sloppy && (has_levels || asks_majority(it));
     let fit = (0..).zip(&run.schedule.tables).filter(|(_, table)| is_fit(table));
-    let mut tables: Vec<Rescaled> = fit.map(|(position, _)| Rescaled::Table(position)).collect();
-    tables.extend(run.has(Feature::Items).then_some(Rescaled::Items));
-    tables.extend(run.has(Feature::Objects).then_some(Rescaled::Bucket));
-    tables.extend(run.has(Feature::Volumes).then_some(Rescaled::Volumes));
+    let mut tables: Vec<PlannedTable> =
+        fit.map(|(position, _)| PlannedTable::Table(position)).collect();
+    tables.extend(run.has(Feature::Items).then_some(PlannedTable::Items));
+    tables.extend(run.has(Feature::Objects).then_some(PlannedTable::Bucket));
+    tables.extend(run.has(Feature::Volumes).then_some(PlannedTable::Volumes));
     if tables.is_empty() {
         return;
     }

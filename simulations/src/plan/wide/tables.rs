@@ -6,7 +6,7 @@ use quoit_ring::{ConflictPolicy, DefaultTtl, Level, TableAlteration};
 use super::{Run, operator, pick, rescaling};
 use crate::features::Feature;
 use crate::plan::alterations::draw_alteration;
-use crate::plan::{Levels, PlannedChange, Rescaled, Table, TableAction, narrow};
+use crate::plan::{Levels, PlannedChange, PlannedTable, Table, TableAction, narrow};
 
 /// Interval at which a client asks again for a table that is created during the load. The cluster refuses a table
 /// that needs more members than it has, or wider rows while a plan runs.
@@ -227,7 +227,8 @@ fn plan_change(
 /// Draws an alteration after which the planned options still say what the checkers may expect.
 fn alteration(run: &Run, position: usize, random: &mut Random) -> TableAlteration {
     let table = &run.schedule.tables[position];
-    let is_rescaled = run.schedule.membership.rescales(Rescaled::Table(narrow(position as u64)));
+    let is_rescaled =
+        run.schedule.membership.rescales(PlannedTable::Table(narrow(position as u64)));
     if run.schedule.datacenters.is_some() || !is_no_register(table) || is_rescaled {
         // Even this marks the table as altered, which changes the rules for refills.
         let ttl = Some(table.ttl_ms.map_or(DefaultTtl::Forever, DefaultTtl::Milliseconds));

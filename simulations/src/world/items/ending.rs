@@ -1,4 +1,4 @@
-//! The end of a run with a table of items: the last pass and the last reads, and the judgement of the whole history.
+//! The end of a run with a table of items: the last reads, and the judgement of the whole history.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,9 @@ use crate::invariants::serial::Moments;
 use crate::plan::ItemOperation;
 use crate::workloads::items::{Effect, ItemAction};
 use crate::world::World;
+use crate::world::tasks::Role;
 
-/// Maximum time until all calls and the present pass have ended, or until a new pass has.
+/// Maximum time until all calls have ended.
 const ENDS_US: u64 = 120_000_000;
 /// Number of times that a final operation is tried.
 const TRIES_MAX: u32 = 12;
@@ -19,12 +20,12 @@ const TRIES_MAX: u32 = 12;
 const FINAL_FROM: u32 = 1_000_000;
 
 impl World {
-    /// Lets the calls and the pass that are in progress end, and begins no other pass.
+    /// Lets the calls end that are in progress.
     pub(in crate::world) fn wait_for_item_users(&mut self, cluster: &mut SimulatedCluster) {
-        (self.items.is_calm, self.items.pass.is_held) = (true, true);
+        self.items.is_calm = true;
         self.run_while(cluster, ENDS_US, |world, _| {
-            let users = &world.items;
-            !users.sdks.is_empty() || !users.requests.is_empty() || users.pass.is_running
+            !world.items.requests.is_empty()
+                || world.tasks.has(|role| matches!(role, Role::Sdk | Role::Gateway { .. }))
         });
     }
 
@@ -39,24 +40,12 @@ impl World {
         self.items.table.is_none_or(|table| self.ledger.may_have_lost(table))
     }
 
-    /// Without faults, a pending pass ends, each item can be read, and a call can change it.
+    /// Without faults, each item can be read, and a call can change it.
     pub(in crate::world) fn end_items(&mut self, cluster: &mut SimulatedCluster) {
         if self.may_have_lost_items() || self.checks.is_violated() {
             return;
         }
         self.refresh_clients_and_wait(cluster);
-        self.items.pass.is_held = false;
-        self.plan_pass(cluster);
-        let has_ended = self.wait_for_pass(cluster, ENDS_US)
-            || (0..ENDS_US / 1_000_000).any(|_| {
-                // A damaged block stops the listing of its replica until the node gives the block up.
-                self.remove_damage(cluster);
-                self.wait_for_pass(cluster, 1_000_000)
-            });
-        let error = &self.last_error;
-        progress::check(&mut self.checks.progress, has_ended, || {
-            format!("the pass does not end without any fault: {error:?}")
-        });
         let mut ids = FINAL_FROM..;
         let actions = [ItemAction::Get, ItemAction::Call(plain_call(Effect::Add)), ItemAction::Get];
         for key in self.checks.items.keys() {
@@ -70,11 +59,6 @@ impl World {
                 });
             }
         }
-    }
-
-    /// Returns whether the pass has ended within this time.
-    fn wait_for_pass(&mut self, cluster: &mut SimulatedCluster, limit_us: u64) -> bool {
-        self.run_while(cluster, limit_us, |world, _| world.items.pass.is_running)
     }
 
     /// Makes an operation, and returns whether none of its requests has failed.

@@ -32,9 +32,9 @@ impl World {
         self.objects.is_coding.set(false);
         let have_ended =
             self.run_while(cluster, TASKS_END_US, |world, _| world.tasks.are_running());
-        self.checks.convergence.expect(have_ended, || {
-            "a client of a bucket, an ordered table or a volume does not end".to_owned()
-        });
+        // A violation ends every wait, and must not be hidden by this one.
+        let holds = have_ended || self.checks.is_violated();
+        self.checks.convergence.expect(holds, || "a task does not end".to_owned());
     }
 
     pub(in crate::world) fn end_objects(&mut self, cluster: &mut SimulatedCluster) {
@@ -50,8 +50,9 @@ impl World {
             }
             // A node may stop between the removal of a damaged fragment and its mark. Then only the pass finds the gap.
             let are_losses_marked = !self.histories.iter().any(|history| history.is_damaged);
-            let snapshots =
-                if table == BUCKET { self.snapshots_of_companions() } else { Vec::new() };
+            let snapshots = if table == BUCKET { self.stored_snapshots() } else { Vec::new() };
+            // Without workers of its own, a run relies on the jobs of the nodes.
+            let has_workers = !self.objects_plan().workers.is_empty();
             self.begin_task(cluster, (table, 0), Delays::default(), async move |user| {
                 let is_bucket = table == BUCKET;
                 let Some(needed) = user.read_all_patiently(is_bucket, true).await else { return };
@@ -61,7 +62,7 @@ impl World {
                 }
                 // The nodes drop a closed bucket with all that is left in it.
                 if does_time_pass && user.directory.is_closed().await == Ok(false) {
-                    user.wait_for_space(&record, needed, Arc::clone(&counts)).await;
+                    user.wait_for_space(&record, needed, Arc::clone(&counts), has_workers).await;
                     user.clear_marks(counts).await;
                     // The worker must not have taken too much.
                     user.read_all_patiently(is_bucket, false).await;
@@ -126,12 +127,21 @@ impl User {
         .map(|()| [entries, records, chunks, backlog])
     }
 
-    async fn wait_for_space(&self, record: &ClusterRecord, needed: Stock, counts: Arc<Counts>) {
+    async fn wait_for_space(
+        &self,
+        record: &ClusterRecord,
+        needed: Stock,
+        counts: Arc<Counts>,
+        works: bool,
+    ) {
         let mut coder = self.coder(Arc::clone(&counts));
         let (mut worker, mut found) =
             (Worker::new(self.directory.clone(), &self.table, counts), Err(Error::Contended));
         for _ in 0..ROUNDS_MAX {
             let pass = async {
+                if !works {
+                    return self.stock(record).await;
+                }
                 worker.tick(record).await?;
                 for vnode in record.vnodes.all() {
                     worker.examine(vnode, record).await?;

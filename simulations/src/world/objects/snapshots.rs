@@ -9,14 +9,14 @@ use quoit_ring::WallTime;
 
 use super::user::User;
 use crate::plan::objects::KEYS;
-use crate::world::companion_parts::{CompanionPart, Snapshot};
+use crate::world::parts::{Part, Snapshot};
 
 /// The key under which objects are restored. No other operation uses it.
 const RESTORED: &str = "restored";
 
 impl User {
     /// Reads all objects of a snapshot, and restores the largest one into the bucket.
-    pub(super) async fn check_snapshot(&self, parts: &[Arc<CompanionPart>]) {
+    pub(super) async fn check_snapshot(&self, parts: &[Arc<Part>]) {
         for missing in 0..=parts.len() {
             let Some(snapshot) = Snapshot::without(missing, parts, &self.table) else { continue };
             let nodes = snapshot.nodes();

@@ -23,6 +23,7 @@ use crate::workloads::{self, items};
 use crate::world::World;
 use crate::world::floors::{rows_of_primary, set_of};
 use crate::world::requests::PATIENCE_US;
+use crate::world::tasks::Role;
 
 /// Interval at which the stores are searched for work.
 const SEARCHED_EVERY_US: u64 = 1_000_000;
@@ -33,13 +34,14 @@ const EXPIRY_MARGIN_MS: u64 = 2_000;
 
 impl World {
     /// Lets each watcher stop after its present request.
-    pub(in crate::world) fn stop_watchers(&mut self) {
+    pub(in crate::world) fn stop_watchers(&mut self, cluster: &mut SimulatedCluster) {
+        self.kill_tasks(cluster, |role| matches!(role, Role::Watcher));
         self.tracking.is_calm = true;
     }
 
     /// Waits until the feeds and indexes have no work left, and no node is busy with it any more.
     pub(in crate::world) fn wait_for_publishers(&mut self, cluster: &mut SimulatedCluster) {
-        if self.schedule.extras.tracking.is_none() || self.checks.is_violated() {
+        if !self.schedule.extras.has_tracked_tables() || self.checks.is_violated() {
             return;
         }
         let is_busy = |_: &Self, cluster: &SimulatedCluster| {
@@ -187,15 +189,15 @@ impl World {
         begin: impl Fn(&mut Self, &mut SimulatedCluster),
     ) {
         for _ in 0..TRIES_MAX {
-            self.tracking.has_failed = false;
+            self.tracking.failure = None;
             begin(self, cluster);
-            self.wait_for_clients(cluster, 30 * PATIENCE_US);
-            if !self.tracking.has_failed || self.checks.is_violated() {
+            self.wait_for_tasks(cluster);
+            if self.tracking.failure.is_none() || self.checks.is_violated() {
                 return;
             }
             self.run_for(cluster, SEARCHED_EVERY_US);
         }
-        let error = &self.last_error;
+        let error = &self.tracking.failure;
         progress::check(&mut self.checks.progress, false, || {
             format!("{what} cannot be read without any fault: {error:?}")
         });

@@ -1,15 +1,14 @@
 //! Programs that query the indexes of the table with a schema, page by page and in both directions.
 
 use bytes::Bytes;
+use quoit_client::index::{IndexError, IndexRow, SortRange};
 use quoit_items::AttributeValue;
-use quoit_protocol::index::{EntryContent, FieldValue, QueryIndex};
-use quoit_protocol::{ClientResponse, Head, Key, Scan, Sibling};
+use quoit_protocol::index::{EntryContent, FieldValue};
+use quoit_protocol::{Key, Sibling};
 use quoit_ring::NodeId;
 use quoit_ring::tracking::{Index, Phase};
-use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{SimulatedCluster, index_of};
 
-use super::Purpose;
 use super::rounds::{is_majority, stored_key};
 use crate::decisions::Line;
 use crate::invariants::items::Span;
@@ -20,15 +19,12 @@ use crate::workloads::indexes::{INDEXES, IndexModel};
 use crate::workloads::items::{self, KEYS};
 use crate::world::World;
 use crate::world::floors::set_of;
+use crate::world::tasks::Role;
 
-/// A query that has not reached its last page.
-pub(super) struct Query {
+/// A query, and the rows that it has got, ascending.
+struct Query {
     index: IndexModel,
     partition: AttributeValue,
-    /// The request for the next page.
-    request: QueryIndex,
-    /// Selects the session.
-    choice: usize,
     began_us: u64,
     rows: Vec<EntryContent>,
 }
@@ -69,71 +65,56 @@ impl World {
     ) {
         let value =
             FieldValue::of_attribute(&partition).expect("partitions are strings or numbers");
-        let bytes =
-            if index.definition.is_local() { value.key_bytes() } else { value.typed_bytes() };
-        let (head, limit) = (Head::of(self.item_table_id()), [2, 3, 100][choice % 3]);
-        let scan = Scan { head, partition: bytes.into(), from: Bytes::new(), to: None, limit };
-        let request = QueryIndex {
-            scan,
-            index: index.id,
-            is_descending: choice % 2 == 1,
-            wants_whole_values: false,
+        let definition =
+            self.newest_record().table(items::TABLE).expect("it has the index").clone();
+        let index = IndexModel::named(&index.definition.name);
+        let began_us = cluster.time_us();
+        self.run_task(cluster, choice / 6, Role::User, async move |link| {
+            let read = async {
+                let handle = link.library().table_of(&definition).index(index.name).await?;
+                let pages = handle.query(value, SortRange::All).page_items([2, 3, 100][choice % 3]);
+                if choice.is_multiple_of(2) {
+                    return Ok::<_, IndexError>(pages.collect().await?);
+                }
+                Ok(pages.descending().collect().await?.into_iter().rev().collect())
+            };
+            let outcome = read.await;
+            link.tell(move |world, cluster| match outcome {
+                Ok(rows) => {
+                    let span = Span { operation: u32::MAX, began_us, ended_us: cluster.time_us() };
+                    rows.iter()
+                        .filter(|_| index.is_local())
+                        .for_each(|row| world.on_local_row(row, span));
+                    let rows = rows
+                        .into_iter()
+                        .map(|it| EntryContent { key: it.key, value: it.value })
+                        .collect();
+                    world.judge_query(cluster, &Query { index, partition, began_us, rows });
+                }
+                Err(error) => world.tracking.failure = Some(error.to_string()),
+            });
+        });
+    }
+
+    /// The row of a local index is a read of its item.
+    fn on_local_row(&mut self, row: &IndexRow, span: Span) {
+        let key = (0..KEYS)
+            .find(|key| workloads::key(*key) == row.key)
+            .expect("only these keys are used");
+        let value = Sibling {
+            value: row.value.clone(),
+            expires: row.expires,
+            checksum: 0,
+            written: Default::default(),
         };
-        let (index, began_us) = (IndexModel::named(&index.definition.name), cluster.time_us());
-        let query =
-            Query { index, partition, request, choice: choice / 6, began_us, rows: Vec::new() };
-        self.ask_for_page(cluster, Box::new(query));
+        self.checks.items.on_read(key, Some(&value), span);
     }
 
-    fn ask_for_page(&mut self, cluster: &mut SimulatedCluster, query: Box<Query>) {
-        let request = Request::new(Box::new(query.request.clone()));
-        self.ask_for_tracking(cluster, query.choice, Purpose::Query(query), request);
-    }
-
-    pub(super) fn on_query_result(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        mut query: Box<Query>,
-        outcome: Result<Answer, OperationError>,
-    ) {
-        let page = match outcome {
-            Ok(Answer::Other(ClientResponse::IndexPage(answer))) => answer.page,
-            Ok(other) => panic!("a query is answered by {other:?}"),
-            Err(error) => return (self.tracking.has_failed, self.last_error) = (true, Some(error)),
-        };
-        for entry in page.items.iter().flat_map(|item| &item.siblings) {
-            let row = EntryContent::decode(entry.value.clone()).expect("nodes send valid entries");
-            if query.index.is_local() {
-                let key = (0..KEYS)
-                    .find(|key| workloads::key(*key) == row.key)
-                    .expect("only these keys are used");
-                let value = Sibling { value: row.value.clone(), ..entry.clone() };
-                let span = Span {
-                    operation: u32::MAX,
-                    began_us: query.began_us,
-                    ended_us: cluster.time_us(),
-                };
-                self.checks.items.on_read(key, Some(&value), span);
-            }
-            query.rows.push(row);
-        }
-        match (page.after, query.request.is_descending) {
-            (None, _) => return self.judge_query(cluster, *query),
-            (Some(after), true) => query.request.scan.to = Some(after.sort),
-            (Some(after), false) => {
-                query.request.scan.from = [&after.sort[..], &[0]].concat().into()
-            }
-        }
-        self.ask_for_page(cluster, query);
-    }
-
-    fn judge_query(&mut self, cluster: &SimulatedCluster, mut query: Query) {
+    fn judge_query(&mut self, cluster: &SimulatedCluster, query: &Query) {
         if !self.is_judged_table(self.item_table_id()) {
             return;
         }
-        if query.request.is_descending {
-            query.rows.reverse();
-        }
+
         // A global index may lag, except in the final phase.
         let keys =
             (0..KEYS).filter(|_| query.index.is_local() || self.tracking.are_publishers_done);

@@ -4,20 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quoit_core::decision::{Decision, committed_pair, key_of};
 use quoit_core::event::{Event as CoreEvent, PartEvent, PartStep};
-use quoit_protocol::{Key, SharedRecord};
-use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, NodeId};
-use quoit_simulated_cluster::{SimulatedCluster, node_id};
-use quoit_storage::layout::StoredKey;
-use quoit_storage::version::SiblingSet;
+use quoit_protocol::SharedRecord;
+use quoit_ring::Epoch;
+use quoit_simulated_cluster::SimulatedCluster;
 
 use super::TransactionEvent;
-use crate::invariants::snapshots::{self, Commit, Restored};
+use crate::invariants::snapshots::{self, Commit};
 use crate::plan::stream;
-use crate::world::companion_parts::CompanionPart;
-use crate::world::floors::{set_of, value_of};
-use crate::world::tracking::stored_key;
+use crate::world::parts::{Part, Snapshot};
 use crate::world::{Event, World};
 
 /// Maximum time until a node is asked for its part, and until it has frozen its store.
@@ -29,7 +24,7 @@ pub(super) struct Snapshots {
     /// The parts that are being made, by snapshot and machine, each with the process that makes it.
     open: BTreeMap<(String, usize), (u64, Option<Part>)>,
     /// The parts that count, by snapshot and hold.
-    stored: BTreeMap<(String, Epoch), Vec<Part>>,
+    stored: BTreeMap<(String, Epoch), Vec<Arc<Part>>>,
     pub(super) commits: Vec<Commit>,
 }
 
@@ -37,16 +32,6 @@ pub(super) struct Snapshots {
 pub(in crate::world) enum PartTask {
     Ask,
     Freeze { life: u64, record: SharedRecord },
-}
-
-/// A frozen store.
-struct Part {
-    node: NodeId,
-    record: SharedRecord,
-    frozen_us: u64,
-    companions: Arc<CompanionPart>,
-    /// The floor and the state of each key that has had a state so far. The state is `None` if the store cannot read it.
-    states: BTreeMap<StoredKey, (HybridTime, Option<SiblingSet>)>,
 }
 
 impl World {
@@ -84,9 +69,10 @@ impl World {
         let (event, part) = match task {
             PartTask::Ask => (PartEvent::Wanted, None),
             PartTask::Freeze { life, .. } if life != process.first().life => return,
-            PartTask::Freeze { record, .. } => {
-                (PartEvent::Frozen, Some(self.freeze(cluster, node, record)))
-            }
+            PartTask::Freeze { record, .. } => (
+                PartEvent::Frozen,
+                Some(Part::freeze(cluster, node, &record, self.decisions.keys())),
+            ),
         };
         self.transactions
             .snapshots
@@ -123,7 +109,7 @@ impl World {
                     snapshots.open.remove(&(snapshot.clone(), node)).and_then(|(_, part)| part);
                 let part = part.expect("a core stores only what is frozen");
                 if let Some(hold) = hold {
-                    snapshots.stored.entry((snapshot, *hold)).or_default().push(part);
+                    snapshots.stored.entry((snapshot, *hold)).or_default().push(Arc::new(part));
                 }
             }
         }
@@ -137,25 +123,9 @@ impl World {
         self.transactions.snapshots.open.iter().any(|((_, node), (life, _))| runs(*node, *life))
     }
 
-    fn freeze(&self, cluster: &SimulatedCluster, node: usize, record: SharedRecord) -> Part {
-        let read = |key: &StoredKey| {
-            let reader = cluster.machines[node].running().reader(key.token());
-            let table = record.table_by_id(key.table());
-            let state =
-                table.and_then(|table| set_of(&reader.for_placement(table.placement()).read(key)));
-            (key.clone(), (reader.floor_at(key.bytes()), state))
-        };
-        let states = self.decisions.keys().map(read).collect();
-        let companions = Arc::new(CompanionPart::freeze(cluster, node, record.clone()));
-        Part { node: node_id(node), record, companions, frozen_us: cluster.time_us(), states }
-    }
-
-    /// What the parts of each snapshot have of the companions.
-    pub(in crate::world) fn snapshots_of_companions(&self) -> Vec<Vec<Arc<CompanionPart>>> {
-        let stored = self.transactions.snapshots.stored.values();
-        stored
-            .map(|parts| parts.iter().map(|part| Arc::clone(&part.companions)).collect())
-            .collect()
+    /// The parts of each snapshot.
+    pub(in crate::world) fn stored_snapshots(&self) -> Vec<Vec<Arc<Part>>> {
+        self.transactions.snapshots.stored.values().cloned().collect()
     }
 
     /// Restores each snapshot from all its parts, and without each one of them.
@@ -164,62 +134,19 @@ impl World {
         for ((snapshot, _), parts) in &stored {
             self.count_transactions("snapshots");
             let began_us = parts.iter().map(|part| part.frozen_us).min().unwrap_or(0);
-            for missing in 0..=parts.len() {
-                let parts = Vec::from_iter(
-                    parts.iter().enumerate().filter(|(at, _)| *at != missing).map(|(_, part)| part),
-                );
+            for parts in (0..=parts.len()).filter_map(|missing| Snapshot::of(parts, missing)) {
                 let keys = self.decisions.keys().filter(|key| self.is_judged_table(key.table()));
                 let restored =
-                    BTreeMap::from_iter(keys.filter_map(|key| Some((key, restore(&parts, key)?))));
+                    BTreeMap::from_iter(keys.filter_map(|key| Some((key, parts.restored(key)?))));
                 for commit in commits.iter().filter(|_| !restored.is_empty()) {
                     let fault =
                         snapshots::find_fault(commit, began_us, |key| restored.get(key).cloned());
                     self.checks.snapshots.expect(fault.is_none(), || {
-                        let nodes =
-                            Vec::from_iter(parts.iter().map(|part| (part.node, part.frozen_us)));
+                        let nodes = parts.nodes();
                         format!("{snapshot} from {nodes:?}: {}", fault.unwrap_or_default())
                     });
                 }
             }
         }
     }
-}
-
-/// What a restore finds of a key; `None` if the key or its decision has too few parts.
-fn restore(parts: &[&Part], key: &StoredKey) -> Option<Restored> {
-    let (state, floor) = latest(parts, key)?;
-    let Some(intent) = state.intent() else {
-        return Some(Restored { state, floor, applies_intent: false });
-    };
-    let (record, at) = (&parts.first()?.record, &intent.owner.decision);
-    // The tries of a table of decisions that was removed are closed.
-    let decided = match record.has_dropped(at.table) {
-        true => SiblingSet::default(),
-        false => latest(parts, &stored_key(record, at.table, &key_of(at)))?.0,
-    };
-    let decision = decided.versions().last().and_then(value_of).and_then(Decision::decode);
-    let name = Key { partition: key.partition(), sort: key.sort() };
-    let applies_intent =
-        decision.is_some_and(|it| committed_pair(key.table(), &name, intent, &it).is_some());
-    Some(Restored { state, floor, applies_intent })
-}
-
-/// The latest state of a key and its floor; `None` unless all parts agree on its replicas, and most of these have a readable part.
-fn latest(parts: &[&Part], key: &StoredKey) -> Option<(SiblingSet, HybridTime)> {
-    let replicas_by = |record: &ClusterRecord| {
-        let placement = record.table_by_id(key.table())?.placement();
-        Some(Vec::from_iter(record.primaries(record.vnodes.vnode_of(key.token()), placement)))
-    };
-    let replicas = replicas_by(&parts.first()?.record)?;
-    let held = parts.iter().filter(|part| replicas.contains(&part.node)).filter_map(|part| {
-        match part.states.get(key) {
-            Some((floor, state)) => Some((*floor, state.clone()?)),
-            None => Some(Default::default()),
-        }
-    });
-    let held: Vec<(HybridTime, SiblingSet)> = held.collect();
-    let is_enough = 2 * held.len() > replicas.len()
-        && parts.iter().all(|part| replicas_by(&part.record).as_ref() == Some(&replicas));
-    let floor = held.iter().map(|(floor, _)| *floor).max().filter(|_| is_enough)?;
-    Some((SiblingSet::merge_under_floors(held, ConflictPolicy::Register), floor))
 }

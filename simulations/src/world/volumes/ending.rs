@@ -16,8 +16,9 @@ use super::TABLE;
 use super::user::{User, sector};
 use crate::invariants::volumes::{Contents, Copy};
 use crate::plan::Delays;
+use crate::plan::PASS_MS;
 use crate::world::World;
-use crate::world::companion_parts::Snapshot;
+use crate::world::parts::Snapshot;
 
 /// Maximum number of collections. One may miss a piece that only a minority has.
 const COLLECTIONS_MAX: u32 = 8;
@@ -35,17 +36,24 @@ impl World {
             Snapshot::without(missing, &parts, table)
                 .or_else(|| Snapshot::without(parts.len(), &parts, table))
         };
-        let backups = Vec::from_iter(self.snapshots_of_companions().into_iter().filter_map(some));
+        let backups = Vec::from_iter(self.stored_snapshots().into_iter().filter_map(some));
         let (record, id) = (self.newest_record().clone(), table.id);
+        let has_jobs = self.schedule.extras.has_jobs;
         self.begin_user(cluster, 0, Delays::default(), async move |user| {
-            _ = user.end(&record, id, backups).await
+            _ = user.end(&record, id, backups, has_jobs).await
         });
         self.wait_for_tasks(cluster);
     }
 }
 
 impl User {
-    async fn end(&self, record: &ClusterRecord, id: TableId, backups: Vec<Snapshot>) -> Option<()> {
+    async fn end(
+        &self,
+        record: &ClusterRecord,
+        id: TableId,
+        backups: Vec<Snapshot>,
+        has_jobs: bool,
+    ) -> Option<()> {
         let pieces = Table { cluster: self.link.clone(), id: Companion::Pieces.of(id) };
         // The fence of this collection ends the changes of the catalog whose outcome is unknown.
         self.insist(async || self.volumes.collect().await).await?;
@@ -56,13 +64,13 @@ impl User {
         let is_shown = |value: &Bytes| {
             value.is_empty() || value.chunks(SECTOR_BYTES as usize).any(|it| shown.contains(it))
         };
-        self.collect_until(&pieces, record, is_shown).await?;
+        self.collect_until(&pieces, record, has_jobs, is_shown).await?;
         self.insist(async || self.read_all().await).await?;
         for backup in backups {
             self.restore(backup, record, id).await?;
         }
         self.insist(async || self.delete_all().await).await?;
-        self.collect_until(&pieces, record, |_| false).await
+        self.collect_until(&pieces, record, false, |_| false).await
     }
 
     async fn read_all(&self) -> Result<Vec<Contents>, Error> {
@@ -89,13 +97,18 @@ impl User {
         &self,
         pieces: &Table,
         record: &ClusterRecord,
+        is_left_to_job: bool,
         is_needed: impl Fn(&Bytes) -> bool,
     ) -> Option<()> {
         let mut dead = usize::MAX;
         for _ in 0..COLLECTIONS_MAX {
             if dead > 0 {
-                self.link.sleep(1_000).await;
-                self.insist(async || self.volumes.collect().await).await?;
+                if is_left_to_job {
+                    self.link.sleep(PASS_MS).await;
+                } else {
+                    self.link.sleep(1_000).await;
+                    self.insist(async || self.volumes.collect().await).await?;
+                }
                 dead = self
                     .insist(async || values(pieces, record).await)
                     .await?

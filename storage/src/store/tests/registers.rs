@@ -198,6 +198,19 @@ fn a_state_survives_a_power_failure_with_periodic_durability() {
 }
 
 #[test]
+fn a_node_that_has_lost_its_power_can_become_a_learner() {
+    let mut rig = Rig::with(1, StoreOptions { durability: Durability::Periodic, ..options() });
+    rig.writer.begin_run(BootId(1)).unwrap();
+    promise(&mut rig, 1_000).unwrap();
+    let mut rig = rig.crash();
+    assert_eq!(rig.writer.begin_run(BootId(2)), Ok(true));
+    let copy = |rig: &mut Rig| accept_mutation(rig, merge_state(state(10, "old")), true);
+    assert!(!is_merged(&copy(&mut rig)), "the lease stands for the promises");
+    rig.writer.forget_promises(&[vnode()].into(), None);
+    assert!(is_merged(&copy(&mut rig)));
+}
+
+#[test]
 fn a_batch_that_finds_the_disk_full_accepts_nothing_and_keeps_its_promise() {
     let mut rig = Rig::new(1);
     let text = |time: u64| format!("{time} {}", "x".repeat(500));

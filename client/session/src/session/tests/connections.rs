@@ -135,6 +135,7 @@ fn status(node: u64) -> NodeStatus {
         scrub: ScrubStatus::default(),
         repair: None,
         activity: None,
+        jobs: Vec::new(),
     }
 }
 

@@ -3,6 +3,12 @@
 //! **Repetitions.** All calls of an idempotency id share one decision, and a commit needs a decision without a value. A commit also
 //! needs a list of changes that goes back to the beginning of its call. The expiry of the value shortens this list, so a late
 //! repetition cannot commit a second time.
+//!
+//! **Other homes.** If the numbers of replicas have changed, an earlier call with a named id may have had another of the tables as its
+//! home. A call then reads and refuses at all of them. It reads again while it holds its keys: a rival needs the same keys, so
+//! its commit is either decided by then, or comes after a reading of its own.
+
+use std::collections::BTreeSet;
 
 use quoit_protocol::transaction::TransactionVerdict;
 use quoit_protocol::{Failure, FailureCode, Got};
@@ -18,14 +24,24 @@ use crate::turn::own_requests::OwnAction;
 impl Call {
     /// Reads the decision, so that a call that is done already writes nothing.
     pub(super) fn recall(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+        self.note_other_homes(around);
         self.ask_decision(Phase::Recalling, OwnAction::Get(None), around)
     }
 
     pub(super) fn on_recalled(&mut self, got: &Got, around: &mut Surroundings<'_, '_>) -> Progress {
-        match got.siblings.first() {
-            Some(sibling) => self.answer_earlier(&sibling.value, around),
-            None => self.begin_try(around),
+        if let Some(sibling) = got.siblings.first() {
+            self.end_try(Endings::give_up, around);
+            return self.answer_earlier(&sibling.value, around);
         }
+        if self.other_homes.pop().is_some() {
+            return self.ask_decision(Phase::Recalling, OwnAction::Get(None), around);
+        }
+        if self.holds_keys { self.commit(around) } else { self.begin_try(around) }
+    }
+
+    pub(super) fn on_all_prepared(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+        self.note_other_homes(around);
+        if self.other_homes.is_empty() { self.commit(around) } else { self.recall(around) }
     }
 
     /// Sends the commit of a try whose intents are all decided.
@@ -72,6 +88,11 @@ impl Call {
 
     /// Makes sure that no call with this id has committed, and that none which has begun so far ever will.
     pub(super) fn refuse(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+        self.note_other_homes(around);
+        self.refuse_next(around)
+    }
+
+    fn refuse_next(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
         let task = KeyTask::Transaction(TransactionTask::Refuse(self.parts.begun));
         self.ask_decision(Phase::Refusing, OwnAction::Task(task), around)
     }
@@ -83,6 +104,7 @@ impl Call {
     ) -> Progress {
         match (&done.value, &done.finding) {
             (Some(value), _) => self.answer_earlier(value, around),
+            (None, None) if self.other_homes.pop().is_some() => self.refuse_next(around),
             (None, None) => self.answer_refused(around),
             (None, Some(_))
                 if !self.parts.is_repeated && self.commits == u32::from(self.aborts) =>
@@ -98,6 +120,17 @@ impl Call {
         }
     }
 
+    fn note_other_homes(&mut self, around: &Surroundings<'_, '_>) {
+        let record = around.turn.cluster.consensus.current().filter(|_| self.parts.is_named);
+        let tables = self.parts.steps.iter().filter_map(|step| record?.table_by_id(step.table));
+        // Numbers for each datacenter add up differently when a datacenter comes or goes.
+        let may_have_moved = tables.clone().any(|it| it.is_rescaled || !it.datacenters.is_empty());
+        let others = tables
+            .filter(|it| may_have_moved && it.id != self.parts.home)
+            .filter_map(|it| it.decisions);
+        self.other_homes = BTreeSet::from_iter(others).into_iter().collect();
+    }
+
     fn ask_decision(
         &mut self,
         phase: Phase,
@@ -108,7 +141,8 @@ impl Call {
         let decision = self.decision.as_ref().expect("the table of decisions exists");
         // If the decision's coordinator is silent, another one gets the next task.
         let until = around.turn.instant().plus_ms(2 * u64::from(self.patience_ms(around.turn)));
-        self.ask(0, (decision.table, key_of(decision)), action, until, around.turn);
+        let table = self.other_homes.last().copied().unwrap_or(decision.table);
+        self.ask(0, (table, key_of(decision)), action, until, around.turn);
         Progress::Continue
     }
 

@@ -132,7 +132,7 @@ impl Call {
             return self.prepare_next(around);
         }
         if !self.has_obstacle() {
-            return self.commit(around);
+            return self.on_all_prepared(around);
         }
         self.end_try(Endings::give_up, around);
         self.conclude_refused(around)

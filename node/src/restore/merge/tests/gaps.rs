@@ -2,6 +2,7 @@
 
 use quoit_ring::Level;
 use quoit_storage::file_list::{Border, FamilyId};
+use quoit_storage::store::{FrozenRow, Known};
 
 use super::*;
 use crate::restore::clock::Clock;

@@ -24,6 +24,8 @@
     overview.problems = Array.from({ length: 6 }, (_, at) => ({ nodes: ["n12"], what: `problem ${at}`, remedy: null }));
     overview.backups = { interval_seconds: 6 * 3_600, age_seconds: 13 * 3_600 + 300, late: true, uploading: [] };
     const indexes = [{ name: "<i>by-user", phase: "active" }, { name: "by-day", phase: "filling" }];
+    const failure = { failures_in_a_row: 9, keeps_failing: true, last_error: "no <i>key</i>" };
+    overview.jobs = [{ job: "expiry", table: "orders", node: "n2", progress: "7 items read", ...failure }];
     overview.tracked_tables = [
       { table: "orders", lag_ms: 125_000, sweep_permille: 425, feed: { phase: "active" }, indexes, bytes_estimate: 3_072 },
       { table: "long".repeat(16), lag_ms: null, sweep_permille: null, feed: null, indexes, bytes_estimate: null },

@@ -2,7 +2,7 @@
 
 use quoit_protocol::members::MembersChange;
 use quoit_protocol::status::AskStatus;
-use quoit_protocol::transaction::{Step, TransactionVerdict};
+use quoit_protocol::transaction::{Step, Transact, TransactionVerdict};
 use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
 use quoit_ring::layout::Stage;
 use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
@@ -96,4 +96,32 @@ fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
         assert_eq!(bank.world.read(at, other, "b"), ["1"]);
         assert!(bank.world.record(at).rescaling().is_none());
     }
+}
+
+#[test]
+fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
+    let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
+    let other = bank.world.table("other", options(ConflictPolicy::Register));
+    let steps = vec![bank.add("a", 1), Step { table: other, ..bank.add("b", 1) }];
+    let send = |bank: &mut Bank, id: &'static str, home, at| {
+        let mut call =
+            Transact { id: id.into(), is_named: true, ..*bank.call(node(at), steps.clone()) };
+        call.head = bank.world.head(node(at), home, &call.id);
+        call.head.deadline_ms = 10_000;
+        bank.world.send(node(at), Box::new(call))
+    };
+    let verdict = |bank: &mut Bank, request| bank.wait(request).expect("all are up").verdict;
+    let first = send(&mut bank, "first", other, 1);
+    assert_eq!(verdict(&mut bank, first), TransactionVerdict::Done);
+    rescale(&mut bank, 4);
+    bank.world.run_until("N has changed", |world| {
+        world.ids().iter().all(|id| world.record(*id).rescaling().is_none())
+    });
+    let table = bank.table;
+    let again = send(&mut bank, "first", table, 2);
+    assert_eq!(verdict(&mut bank, again), TransactionVerdict::DoneEarlier);
+    // One of two clients has not heard of the change.
+    let twins = [send(&mut bank, "second", other, 1), send(&mut bank, "second", table, 2)];
+    assert!(twins.map(|it| verdict(&mut bank, it)).contains(&TransactionVerdict::DoneEarlier));
+    assert_eq!(bank.read("a"), "2");
 }

@@ -1,0 +1,226 @@
+//! Where and when each feature acts. Two features **have met** only if they acted on the same table, at overlapping times.
+
+use std::ops::Range;
+
+use quoit_ring::ConflictPolicy::{Latest, Register, Siblings};
+
+use super::{Feature, OUT_OF_LINE_BYTES, has_other_levels};
+use crate::plan::{Action, Command, PlannedTable, Schedule, Switch, Table, TableAction, Tracked};
+
+const ALWAYS: Range<u64> = 0..u64::MAX;
+/// How long the cluster is at least busy with a fault or a command after its planned end, in milliseconds.
+const AFTERMATH_MS: u64 = 2_000;
+
+/// A feature is at work, at the times of the schedule.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Act {
+    /// `None` for what happens to nodes, and so to all tables.
+    pub(super) table: Option<PlannedTable>,
+    pub(super) during_ms: Range<u64>,
+}
+
+impl Act {
+    pub(super) fn meets(&self, other: &Self) -> bool {
+        self.table.zip(other.table).is_none_or(|(one, other)| one == other)
+            && self.during_ms.start.max(other.during_ms.start)
+                < self.during_ms.end.min(other.during_ms.end)
+    }
+}
+
+impl Feature {
+    /// The acts of a feature that the schedule has.
+    pub(super) fn acts(self, schedule: &Schedule) -> Vec<Act> {
+        let after =
+            |table, at_ms, for_ms| Act { table, during_ms: at_ms..at_ms + for_ms + AFTERMATH_MS };
+        let faults = schedule.faults.iter().filter(|it| Self::of_fault(&it.fault) == Some(self));
+        let mut acts = Vec::from_iter(faults.map(|it| after(None, it.at_ms, it.fault.for_ms())));
+        for it in schedule
+            .membership
+            .commands
+            .iter()
+            .filter(|it| Self::of_command(it.command) == Some(self))
+        {
+            let table =
+                if let Command::Rescale { table, .. } = it.command { Some(table) } else { None };
+            acts.push(after(table, it.at_ms, 0));
+        }
+        for it in &schedule.changes {
+            if matches!(
+                (self, it.action),
+                (Self::DroppedTables, TableAction::Drop)
+                    | (Self::AlteredTables, TableAction::Alter(_))
+            ) {
+                acts.push(after(Some(PlannedTable::Table(it.table)), it.at_ms, 0));
+            }
+        }
+        let split = schedule.extras.shards.and_then(|it| it.split).filter(|_| self == Self::Splits);
+        acts.extend(split.map(|(at_ms, _)| after(None, at_ms, 0)));
+        for table in schedule.all_tables() {
+            let times = self.times_in(table, schedule).into_iter();
+            acts.extend(times.map(|during_ms| Act { table: Some(table), during_ms }));
+        }
+        // What is left are the settings of the nodes, which hold throughout.
+        if (acts.is_empty() && self.kinds_of_tables().is_none()) || self == Self::Shards {
+            acts.push(Act { table: None, during_ms: ALWAYS });
+        }
+        acts
+    }
+
+    /// When a table has this property, or gets these operations.
+    fn times_in(self, table: PlannedTable, schedule: &Schedule) -> Vec<Range<u64>> {
+        let extras = &schedule.extras;
+        let position = if let PlannedTable::Table(at) = table { Some(at as usize) } else { None };
+        let has =
+            |is_it: fn(&Table) -> bool| position.is_some_and(|at| is_it(&schedule.tables[at]));
+        let gets = |is_it: fn(Action) -> bool| {
+            schedule
+                .operations
+                .iter()
+                .any(|it| Some(it.table as usize) == position && is_it(it.action))
+        };
+        let (replication, has_numbers) = replicas_of(table, schedule).unwrap_or_default();
+        let holds = match self {
+            Self::Latest => has(|it| it.policy == Latest),
+            Self::Siblings => has(|it| it.policy == Siblings),
+            Self::Register => position.is_none() || has(|it| it.policy == Register),
+            Self::OneReplica => replication == 1,
+            Self::TwoReplicas => replication == 2,
+            Self::ManyReplicas => replication > 3,
+            Self::OwnNumbers => has_numbers,
+            Self::OtherLevels => position.is_some_and(|at| has_other_levels(schedule, at)),
+            Self::Sloppy => has(|it| it.sloppy),
+            Self::Expiry => table == PlannedTable::Items || has(|it| it.ttl_ms.is_some()),
+            Self::LateTables => position.is_some_and(|at| schedule.is_late(at)),
+            Self::Scans => position.is_none() || gets(|it| it == Action::Scan),
+            Self::Sessions => gets(|it| it == Action::SessionGet),
+            Self::Conditions => has(|it| it.policy == Siblings) && gets(|it| it == Action::PutIf),
+            Self::LargeValues => {
+                table == PlannedTable::Items
+                    || gets(|it| {
+                        matches!(
+                            it,
+                            Action::PutLarge(OUT_OF_LINE_BYTES..)
+                                | Action::ReplaceLarge(OUT_OF_LINE_BYTES..)
+                        )
+                    })
+            }
+            Self::ExpiringCounters => gets(|it| it == Action::AddOne),
+            Self::Items => table == PlannedTable::Items,
+            Self::Objects => table == PlannedTable::Bucket,
+            Self::Volumes => table == PlannedTable::Volumes,
+            Self::Quotas => extras.limited.contains(&table),
+            Self::Transactions => extras
+                .transactions
+                .iter()
+                .flat_map(|it| &it.calls)
+                .flat_map(|it| &it.steps)
+                .any(|it| is_same(it.table, table)),
+            Self::Feeds => {
+                return times_on(table, [Switch::EnableFeed, Switch::DisableFeed], schedule);
+            }
+            Self::Indexes => {
+                let indexes = 0..crate::workloads::indexes::INDEXES.len() as u32;
+                return indexes
+                    .flat_map(|it| {
+                        times_on(table, [Switch::CreateIndex(it), Switch::DropIndex(it)], schedule)
+                    })
+                    .collect();
+            }
+            _ => false,
+        };
+        let late = position.filter(|at| schedule.is_late(*at));
+        let creation = schedule.changes.iter().find(|it| Some(it.table as usize) == late);
+        Vec::from_iter(holds.then(|| creation.map_or(0, |it| it.at_ms)..u64::MAX))
+    }
+
+    /// The kinds of tables on which the simulator lets a feature act; `None` if it acts on nodes.
+    fn kinds_of_tables(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Latest => "latest",
+            Self::Siblings | Self::Conditions => "siblings",
+            Self::Register => "register items bucket volumes",
+            Self::OtherLevels | Self::Sloppy | Self::Sessions => "latest siblings",
+            Self::LateTables | Self::DroppedTables | Self::AlteredTables => {
+                "latest siblings register"
+            }
+            Self::Expiry | Self::LargeValues | Self::Feeds => "latest siblings register items",
+            Self::ExpiringCounters => "register",
+            Self::Transactions => "register items",
+            Self::Items | Self::Indexes => "items",
+            Self::Objects => "bucket",
+            Self::Volumes => "volumes",
+            Self::OneReplica
+            | Self::TwoReplicas
+            | Self::ManyReplicas
+            | Self::OwnNumbers
+            | Self::Scans
+            | Self::Rescaling
+            | Self::Quotas => "latest siblings register items bucket volumes",
+            _ => return None,
+        })
+    }
+
+    /// Whether a schedule can give both features to one table.
+    pub(super) fn can_meet(self, other: Self) -> bool {
+        use Feature::*;
+        let exclusive: [&[Self]; 8] = [
+            &[OneReplica, TwoReplicas, ManyReplicas],
+            &[Sloppy, Conditions],
+            // The product allows the others, but no schedule has them. Conditions are checked in a table of their own.
+            &[Conditions, OtherLevels],
+            &[Conditions, Expiry],
+            &[Conditions, LargeValues],
+            &[ExpiringCounters, Expiry],
+            &[OneReplica, OwnNumbers],
+            &[Sloppy, Rescaling],
+        ];
+        let kinds = self.kinds_of_tables().zip(other.kinds_of_tables());
+        kinds.is_none_or(|(one, other)| one.split(' ').any(|kind| other.contains(kind)))
+            && !exclusive.iter().any(|group| group.contains(&self) && group.contains(&other))
+    }
+}
+
+/// N, and whether the table has a number for each datacenter.
+fn replicas_of(table: PlannedTable, schedule: &Schedule) -> Option<(u8, bool)> {
+    let extras = &schedule.extras;
+    match table {
+        PlannedTable::Table(at) => {
+            let numbers = schedule.datacenters.as_ref().and_then(|it| it.numbers.get(at as usize));
+            Some((
+                schedule.tables[at as usize].replication,
+                numbers.is_some_and(|it| !it.is_empty()),
+            ))
+        }
+        PlannedTable::Items => {
+            extras.items.as_ref().map(|it| (it.replication, !it.numbers.is_empty()))
+        }
+        PlannedTable::Bucket => {
+            extras.objects.as_ref().map(|it| (it.replication, !it.numbers.is_empty()))
+        }
+        PlannedTable::Volumes => {
+            extras.volumes.as_ref().map(|it| (it.replicas.0, !it.replicas.1.is_empty()))
+        }
+    }
+}
+
+/// When a feed or an index is on.
+fn times_on(table: PlannedTable, [on, off]: [Switch; 2], schedule: &Schedule) -> Vec<Range<u64>> {
+    let Some(plan) = &schedule.extras.tracking else { return Vec::new() };
+    let initial = plan.initial.iter().map(|(table, switch)| (0, *table, *switch));
+    let all = initial.chain(plan.changes.iter().map(|it| (it.at_ms, it.table, it.switch)));
+    let times_of = |wanted| {
+        all.clone().filter(move |it| is_same(it.1, table) && it.2 == wanted).map(|it| it.0)
+    };
+    times_of(on)
+        .map(|from| from..times_of(off).find(|until| *until >= from).unwrap_or(u64::MAX))
+        .collect()
+}
+
+fn is_same(tracked: Tracked, table: PlannedTable) -> bool {
+    table
+        == if let Tracked::Table(at) = tracked {
+            PlannedTable::Table(at)
+        } else {
+            PlannedTable::Items
+        }
+}
