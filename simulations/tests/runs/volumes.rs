@@ -16,3 +16,10 @@ fn volumes_are_prefixes_of_their_writes_beside_a_table_over_its_quota() {
         assert!(line.verdict.as_ref().is_ok_and(|it| it.checks >= least), "{line:?}");
     }
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_pass_that_is_behind_leaves_time_for_changes_of_the_catalog() {
+    let report = run(&plan::draw(202_701_010_340, Profile::Wide), false);
+    assert_eq!(report.violation, None, "{report}");
+}

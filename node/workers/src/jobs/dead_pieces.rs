@@ -12,6 +12,8 @@ use quoit_volumes::{Error, Volumes};
 use crate::job::{Context, Job, JobError, Piece};
 use crate::supervisor::LOOK_PAUSE;
 
+const REST_MAX: Duration = Duration::from_secs(10);
+
 pub(super) struct DeadPieces {
     volumes: Volumes,
     turn_ms: u64,
@@ -63,8 +65,10 @@ impl Job for DeadPieces {
         Ok(self.retries.outcome()?)
     }
 
-    fn pause(&self, context: &Context, _: Duration) -> Duration {
-        Duration::from_millis(self.due_ms.saturating_sub(now_ms(context))).min(LOOK_PAUSE)
+    fn pause(&self, context: &Context, took: Duration) -> Duration {
+        // Each collection fences the catalog. A snapshot or a clone succeeds only between two of them.
+        let rest = (9 * took).min(REST_MAX);
+        Duration::from_millis(self.due_ms.saturating_sub(now_ms(context))).min(LOOK_PAUSE).max(rest)
     }
 }
 
