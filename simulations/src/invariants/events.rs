@@ -51,7 +51,7 @@ pub(crate) fn find_gap(events: &[&FeedEvent], decided: &Decided) -> Option<Strin
 }
 
 /// Whether the kind of an event fits its values. A value that has expired is replaced only by the event of its expiry,
-/// or by a release: no value expires under an intent. If its attribute had ended before, the same item may get another expiry.
+/// or by a release: no value expires under an intent. A renewal of the expiry is not judged, because events do not show when the attribute has ended.
 fn has_right_kind(event: &FeedEvent, is_release: bool) -> bool {
     let expires = event.old.as_ref().and_then(|old| old.expires).map(|time| time.wall());
     let was_live = is_release || expires.is_none_or(|end| end >= event.time);

@@ -198,6 +198,10 @@ impl Host for Node {
         let node = self.0;
         self.1.tell(move |world, cluster| {
             cluster.log(|| format!("JOBS of n{}: {jobs:?}", node + 1));
+            // The supervisor survives a panic of a job, but the run must not.
+            let has_panicked =
+                jobs.iter().flat_map(|it| &it.last_error).any(|it| it.contains("has met a bug"));
+            world.checks.jobs.expect(!has_panicked, || format!("a job has panicked: {jobs:?}"));
             world.jobs.reports.insert(node, jobs);
         });
     }

@@ -79,7 +79,11 @@ impl World {
                 // a state to a majority.
                 let is_taken_over = arrivals.iter().any(|it| it.schema < version)
                     && arrivals.iter().any(|it| it.schema >= version);
-                is_open && (is_taken_over || arrivals.iter().any(|it| it.at_us < pass.reads_us.1))
+                let (first_us, last_us) = pass.reads_us;
+                let is_early = arrivals
+                    .iter()
+                    .any(|it| it.at_us < if it.schema < version { last_us } else { first_us });
+                is_open && (is_taken_over || is_early)
             });
         }
     }

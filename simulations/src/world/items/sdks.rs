@@ -55,7 +55,8 @@ impl World {
         let mut waits_us = Vec::from(if is_calm { &WAITS_US[3..] } else { &WAITS_US });
         waits_us.extend((self.schedule.seed % 16 == 5).then_some(LONG_WAIT_US));
         self.run_task(cluster, 0, Role::Sdk, async move |link| {
-            let attempts_max = if is_calm { ATTEMPTS_MAX } else { 1 + link.below(ATTEMPTS_MAX) };
+            let attempts_max =
+                if is_calm || is_unlucky { ATTEMPTS_MAX } else { 1 + link.below(ATTEMPTS_MAX) };
             let (reply, attempts) =
                 call(&link, intent, attempts_max as u32, link.pick(&waits_us), is_unlucky).await;
             link.tell(move |world, _| {
@@ -134,7 +135,10 @@ async fn call(
     loop {
         let (running, (late_percent, lost_percent)) =
             link.look(|world, cluster| (cluster.running_nodes(), world.troubles_percent())).await;
-        if (number == 0 || !happens(stays_percent)) && !running.is_empty() {
+        if is_unlucky && !running.is_empty() {
+            // Each of two gateways remembers an attempt that the other one has outdated.
+            gateway = running[(intent.id + number % 2) as usize % running.len()];
+        } else if (number == 0 || !happens(stays_percent)) && !running.is_empty() {
             gateway = link.pick(&running);
         }
         number += 1;

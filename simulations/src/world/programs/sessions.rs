@@ -19,6 +19,8 @@ const SORT_BYTES: usize = 1_024;
 const ITEM_BYTES: usize = 400 << 10;
 /// By how much expiry must be turned off before an item's time, because no clock is exact.
 const MARGIN_MS: u64 = 1_200;
+/// A time that no wrong clock reaches, in seconds since 1970.
+const FAR_S: u32 = u32::MAX;
 
 /// An item that was acknowledged. No key is written twice.
 struct Stored {
@@ -64,7 +66,8 @@ pub(super) async fn run(program: &Program) -> Outcome {
     program.after_faults().await?;
     program.insist(async || Ok(create_indexes().await?)).await?;
     let mut stored = Vec::from_iter(stored.into_iter().flatten());
-    stored.retain(|it| off_ms.is_some_and(|off_ms| off_ms + MARGIN_MS < it.end_ms));
+    let safe_from_ms = off_ms.map_or(u64::from(FAR_S - 1) * 1_000, |it| it + MARGIN_MS);
+    stored.retain(|it| safe_from_ms < it.end_ms);
     for Stored { key, item, end_ms } in &stored {
         let reading = program.insist(async || Ok(table.get(key).await?)).await?;
         let found = reading.single().map(|it| Item::decode(&it.bytes)).transpose()?;
@@ -127,7 +130,8 @@ async fn put(program: &Program, number: u8) -> Option<Stored> {
         PARTITION_BYTES + 1,
         5_000,
     ]));
-    let end_s = link.wall().0 / 1_000 + link.pick(&[3, 3, 4, 8, 3_600]);
+    let now_s = link.wall().0 / 1_000;
+    let end_s = link.pick(&[now_s + 3, now_s + 3, now_s + 4, now_s + 8, FAR_S.into()]);
     let end = AttributeValue::Number(u32::try_from(end_s).ok()?.into());
     let with_padding = |bytes| {
         let texts = [
