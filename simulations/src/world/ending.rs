@@ -61,7 +61,7 @@ impl World {
         self.wait_for_programs(cluster);
         self.wait_for_item_users(cluster);
         self.wait_for_calls(cluster);
-        self.stop_jobs(cluster);
+        self.jobs.are_suspended = true;
         self.wait_for_tasks(cluster);
         let have_ended = self.wait_for_clients(cluster, OPERATIONS_END_US);
         if self.checks.is_violated() {

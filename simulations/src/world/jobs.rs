@@ -36,8 +36,10 @@ const PAUSED_ONE_IN: [(&str, u64); 7] = [
 
 #[derive(Default)]
 pub(super) struct Jobs {
-    /// Whether nodes run their supervisors. They do not while the final phase compares the replicas.
+    /// Whether nodes run their supervisors.
     are_on: bool,
+    /// Set while the final phase compares the replicas. To start the jobs again instead would cure one that a fault has left stuck.
+    pub(super) are_suspended: bool,
     /// The jobs in which a node is still to be paused.
     pub(super) may_pause: BTreeMap<&'static str, u64>,
     /// The last report of each machine.
@@ -94,9 +96,10 @@ impl World {
         for_ms * 1_000
     }
 
-    /// Starts the supervisors again, and checks invariant 65.
+    /// Resumes the supervisors, and checks invariant 65.
     pub(super) fn finish_jobs(&mut self, cluster: &mut SimulatedCluster) {
-        self.start_jobs(cluster);
+        self.jobs.reports.clear();
+        self.resume_jobs(cluster);
         if !self.jobs.are_on {
             return;
         }

@@ -104,6 +104,15 @@ impl World {
         }
     }
 
+    /// Lets the supervisors go on where they were suspended.
+    pub(super) fn resume_jobs(&mut self, cluster: &mut SimulatedCluster) {
+        self.jobs.are_suspended = false;
+        let jobs =
+            self.tasks.running.iter().filter(|(_, it)| matches!(it.link.role, Role::Jobs(_)));
+        lock(&self.tasks.woken).extend(jobs.map(|(number, _)| number));
+        self.poll_woken(cluster);
+    }
+
     pub(super) fn wake(&mut self, cluster: &mut SimulatedCluster, Wake(link, wish): Wake) {
         match wish {
             Wish::Send(_, reply) if reply.is_given_up() => {}
@@ -155,6 +164,9 @@ impl World {
         let Tasks { running, woken, asked, .. } = &mut self.tasks;
         let is_woken = || lock(woken).remove(&link.task);
         is_woken();
+        if matches!(link.role, Role::Jobs(_)) && self.jobs.are_suspended {
+            return;
+        }
         if matches!(link.role, Role::Jobs(node) if cluster.is_paused(node)) {
             return self.plan_in(
                 cluster,
