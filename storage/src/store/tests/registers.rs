@@ -204,10 +204,14 @@ fn a_node_that_has_lost_its_power_can_become_a_learner() {
     promise(&mut rig, 1_000).unwrap();
     let mut rig = rig.crash();
     assert_eq!(rig.writer.begin_run(BootId(2)), Ok(true));
-    let copy = |rig: &mut Rig| accept_mutation(rig, merge_state(state(10, "old")), true);
-    assert!(!is_merged(&copy(&mut rig)), "the lease stands for the promises");
+    let copy = |rig: &mut Rig| rig.apply(merge_state(state(10, "old")));
+    assert_eq!(
+        copy(&mut rig),
+        MutationOutcome::Blocked(register()),
+        "the lease stands for the promises"
+    );
     rig.writer.forget_promises(&[vnode()].into(), None);
-    assert!(is_merged(&copy(&mut rig)));
+    assert_eq!(copy(&mut rig), MutationOutcome::Incomplete);
 }
 
 #[test]
