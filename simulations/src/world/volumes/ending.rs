@@ -21,7 +21,9 @@ use crate::world::World;
 use crate::world::parts::Snapshot;
 
 /// Maximum number of collections. One may miss a piece that only a minority has.
-const COLLECTIONS_MAX: u32 = 8;
+const COLLECTIONS_MAX: u64 = 8;
+/// How long the job takes for a virtual node across datacenters, with the rest that follows.
+const SLOW_TURN_MS: u64 = 12_000;
 /// Number of a backup's images that are read.
 const RESTORED_READS: usize = 4;
 
@@ -101,7 +103,9 @@ impl User {
         is_needed: impl Fn(&Bytes) -> bool,
     ) -> Option<()> {
         let mut dead = usize::MAX;
-        for _ in 0..COLLECTIONS_MAX {
+        let slow_pass_ms =
+            if is_left_to_job { u64::from(record.vnodes.get()) * SLOW_TURN_MS } else { 0 };
+        for _ in 0..COLLECTIONS_MAX + slow_pass_ms / PASS_MS {
             if dead > 0 {
                 if is_left_to_job {
                     self.link.sleep(PASS_MS).await;
