@@ -21,7 +21,7 @@ const COMMANDS: [(&str, &str); 15] = [
     ("scan @ --from a", "22022"),
     ("keys @", "00002"),
     ("export @", "00022"),
-    ("import rows.jsonl --table @", "00022"),
+    ("import rows.jsonl --table @ KEY", "00022"),
     ("transact steps.json", "00022"),
     ("tables alter @ --feed on", "00022"),
     ("watch @ --limit 0", "00022"),
@@ -40,7 +40,10 @@ fn each_command_for_data_serves_its_kinds_of_tables_and_refuses_the_others() {
     let mut wrong = Vec::new();
     for (at, (kind, creation)) in KINDS.into_iter().enumerate() {
         let run = |line: &str| {
-            let line = line.replace('@', kind);
+            // A table with a schema knows its key.
+            let line = line
+                .replace('@', kind)
+                .replace(" KEY", if kind == "items" { "" } else { " --key key" });
             let mut command = up.command(&Vec::from_iter(line.split(' ')));
             command.current_dir(up.scratch()).output().expect("the program starts")
         };

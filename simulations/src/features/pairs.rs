@@ -78,9 +78,12 @@ mod tests {
 
     fn planned(profile: Profile) -> Pairs {
         let mut pairs = Pairs::default();
-        for seed in 0..5_000 {
+        for seed in 0..30_000 {
             let schedule = draw(seed, profile);
             pairs.add(&schedule, |feature| feature.is_planned(&schedule));
+            if seed % 500 == 0 && pairs.missing().is_empty() {
+                break;
+            }
         }
         pairs
     }
