@@ -86,7 +86,7 @@ impl SimulatedCluster {
         self.client(client, SessionEvent::Submitted { operation, what }, watcher);
     }
 
-    /// Ends an operation whose caller waits no longer.
+    /// Cancels an operation, because its caller has stopped waiting.
     pub fn give_up(&mut self, client: usize, operation: OperationId, watcher: &mut dyn Watcher) {
         self.client(client, SessionEvent::GivenUp { operation }, watcher);
     }

@@ -77,7 +77,7 @@ impl World {
     ) {
         let now_us = cluster.time_us();
         match (request, outcome) {
-            // The table may be gone at any time from now on, so no result is wrong.
+            // Results are not checked once the table is being dropped.
             _ if self.tables.is_dropped(operation.table) => {}
             (_, Ok(Answer::Got(got))) => {
                 let is_weak = !self.schedule.handles.is_empty();

@@ -90,7 +90,7 @@ impl Part {
     }
 }
 
-/// A store as it is now. Its damage becomes gaps, as that of files does in a restore.
+/// Freezes a running store. Damaged data is reported as gaps, as in a real restore.
 fn frozen(reader: &Reader, tables: &TwinTables) -> Frozen {
     let engine = tables.moment();
     let mut gaps = Vec::new();

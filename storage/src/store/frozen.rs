@@ -104,7 +104,7 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// A running store as it is now. `engine` has its tables of this moment, and does not change any more. For the simulator.
+    /// Freezes a running store, for the simulator. `engine` must be a copy of its tables that no longer changes.
     pub fn of_running(reader: &super::Reader, engine: Arc<dyn Engine>) -> Self {
         Self { engine, vnodes: Some(Vnodes::clone(&reader.vnodes.get())), gaps: Vec::new() }
     }

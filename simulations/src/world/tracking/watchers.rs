@@ -1,5 +1,4 @@
-//! Programs that watch feeds with the library. Each follows a table or a key for a while, stops now and then, and continues from its
-//! cursor.
+//! Programs that watch feeds with the library. Each pauses at random times, and resumes from its cursor.
 
 use std::sync::Arc;
 use std::time::Duration;
