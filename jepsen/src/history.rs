@@ -90,6 +90,11 @@ impl<'a> Call<'a> {
         self.completion.map_or(usize::MAX, |completion| completion.index)
     }
 
+    /// The error for an operation that does not belong to the model.
+    pub(crate) fn malformed(&self, message: &str) -> HistoryError {
+        HistoryError::Operation { operation: self.began(), message: message.to_owned() }
+    }
+
     /// Indexes of the operation's lines, to show in an anomaly.
     pub(crate) fn lines(&self) -> Vec<usize> {
         let end = self.completion.map(|completion| completion.index);

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::growth::{self, Step};
 use super::keyed::Keyed;
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind};
 
 /// A list that a client has read.
@@ -29,9 +29,6 @@ pub(super) fn check(
         verdict.never_read += appends.values().filter(|append| append.is_ok()).count();
         return Ok(());
     };
-    let mut report = |name, message: String, lines: Vec<usize>| {
-        verdict.add(Anomaly { name, is_allowed: false, key, message, operations: lines });
-    };
     let mut steps = Vec::new();
     for reading in &readings {
         // Elements of prefixes are checked with the longest list.
@@ -41,7 +38,8 @@ pub(super) fn check(
                 reading.elements.len(),
                 longest.elements.len()
             );
-            report("no prefix", message, [reading.call.lines(), longest.call.lines()].concat());
+            let lines = [reading.call.lines(), longest.call.lines()].concat();
+            verdict.report("no prefix", key, message, lines);
             continue;
         }
         let (call, length) = (reading.call, size(reading.elements.len()));
@@ -51,14 +49,15 @@ pub(super) fn check(
     for (before, element) in longest.elements.iter().enumerate() {
         let message = || format!("element {element} is read");
         if !places.insert(*element) {
-            report("duplicate", format!("element {element} is there twice"), longest.call.lines());
+            let message = format!("element {element} is there twice");
+            verdict.report("duplicate", key, message, longest.call.lines());
             continue;
         }
         match appends.get(element) {
-            None => report("never written", message(), longest.call.lines()),
+            None => verdict.report("never written", key, message(), longest.call.lines()),
             Some(append) if append.kind() == Kind::Fail => {
                 let lines = [append.lines(), longest.call.lines()].concat();
-                report("failed but there", message(), lines);
+                verdict.report("failed but there", key, message(), lines);
             }
             Some(append) => {
                 let (before, after) = (size(before), size(before + 1));
@@ -68,16 +67,14 @@ pub(super) fn check(
     }
     // The read that began last must have every element that was acknowledged before.
     let last = readings.iter().max_by_key(|reading| reading.call.began()).unwrap_or(longest);
-    let mut unread = 0;
     for (element, append) in appends.iter().filter(|(element, _)| !places.contains(*element)) {
         if append.ended() < last.call.began() {
             let message = format!("element {element} is missing, although it was acknowledged");
-            report("lost", message, [append.lines(), last.call.lines()].concat());
+            verdict.report("lost", key, message, [append.lines(), last.call.lines()].concat());
         } else {
-            unread += usize::from(append.is_ok());
+            verdict.never_read += usize::from(append.is_ok());
         }
     }
-    verdict.never_read += unread;
     growth::check_order(key, "the length of the list", &steps, verdict);
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! history.
 
 use super::keyed::REPLICA_READ;
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use super::{AVAILABLE, EXCUSED, FINAL};
 use crate::history::{Call, Kind, Operation, Process};
 
@@ -32,13 +32,9 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
             continue;
         }
         let error = completion.error.as_deref().unwrap_or("no reason is known");
-        verdict.add(Anomaly {
-            name: "request failed",
-            is_allowed: false,
-            key: call.invoke.value.as_pair().map_or(0, |(key, _)| key),
-            message: format!("every request must succeed at this time: {error}"),
-            operations: call.lines(),
-        });
+        let key = call.invoke.value.as_pair().map_or(0, |(key, _)| key);
+        let message = format!("every request must succeed at this time: {error}");
+        verdict.report("request failed", key, message, call.lines());
     }
     if marks.iter().any(|mark| mark.f == AVAILABLE) {
         verdict.notes.push(format!("{demanded} requests had to succeed"));

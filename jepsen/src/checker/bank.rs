@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind, Value};
 
 pub(crate) const TRANSFER: &str = "transfer";
@@ -65,10 +65,8 @@ impl Statement {
     }
 
     fn parse(value: &Value) -> Option<Self> {
-        let receipt =
-            |pair: &Value| pair.as_pair().and_then(|(id, count)| Some((id, count.as_int()?)));
         let receipts = match value.field("receipts") {
-            Some(pairs) => Some(pairs.as_list()?.iter().map(receipt).collect::<Option<_>>()?),
+            Some(pairs) => Some(BTreeMap::from_iter(pairs.as_int_pairs()?)),
             None => None,
         };
         let (balances, entries) =
@@ -93,10 +91,7 @@ pub(super) fn check(calls: &[Call<'_>], verdict: &mut Verdict) -> Result<(), His
         if !is_known {
             let message = "an operation is a :transfer with an :id of its own, :from, :to and :amount, or a :read or an \
                            :audit of :balances and :entries";
-            return Err(HistoryError::Operation {
-                operation: call.began(),
-                message: message.to_owned(),
-            });
+            return Err(call.malformed(message));
         }
     }
     let mut bank = Bank::new(transfers, verdict);
@@ -158,20 +153,12 @@ impl<'a> Bank<'a> {
         let total: i128 = statement.balances.iter().copied().map(i128::from).sum();
         let expected = i128::from(OPENING_BALANCE) * statement.balances.len() as i128;
         if total != expected {
-            self.report(
-                "wrong total",
-                0,
-                format!("the total is {total}, not {expected}"),
-                read.lines(),
-            );
+            let message = format!("the total is {total}, not {expected}");
+            self.verdict.report("wrong total", 0, message, read.lines());
         }
         for (account, balance) in (0..).zip(&statement.balances).filter(|(_, it)| **it < 0) {
-            self.report(
-                "negative balance",
-                account,
-                format!("the balance is {balance}"),
-                read.lines(),
-            );
+            let message = format!("the balance is {balance}");
+            self.verdict.report("negative balance", account, message, read.lines());
         }
     }
 
@@ -189,13 +176,12 @@ impl<'a> Bank<'a> {
             };
             let message =
                 format!("the account has {entries} entries, but must have {least} to {most}");
-            self.report(name, account, message, read.lines());
+            self.verdict.report(name, account, message, read.lines());
         }
     }
 
     /// An acknowledged transfer counts once, a failed one never, and any other at most once.
     fn check_receipts(&mut self, receipts: &BTreeMap<i64, i64>, audit: &Call<'_>) {
-        let mut found = Vec::new();
         for (id, (transfer, call)) in &self.transfers {
             let count = receipts.get(id).copied().unwrap_or(0);
             let name = match count {
@@ -206,23 +192,12 @@ impl<'a> Bank<'a> {
             };
             // The audit's completion has all receipts, and is too long to show.
             let lines = [call.lines(), vec![audit.began()]].concat();
-            found.push((
-                name,
-                transfer.from,
-                format!("the receipt of transfer {id} is {count}"),
-                lines,
-            ));
+            let message = format!("the receipt of transfer {id} is {count}");
+            self.verdict.report(name, transfer.from, message, lines);
         }
         for id in receipts.keys().filter(|id| !self.transfers.contains_key(id)) {
-            found.push((
-                "unknown transfer",
-                0,
-                format!("no transfer has the receipt {id}"),
-                vec![audit.began()],
-            ));
-        }
-        for (name, account, message, lines) in found {
-            self.report(name, account, message, lines);
+            let message = format!("no transfer has the receipt {id}");
+            self.verdict.report("unknown transfer", 0, message, vec![audit.began()]);
         }
     }
 
@@ -255,13 +230,10 @@ impl<'a> Bank<'a> {
                     "the account has the balance {balance} and {entries} entries, but the receipts imply {} and {}",
                     implied.0, implied.1
                 );
-                self.report("account differs from receipts", account, message, vec![audit.began()]);
+                let lines = vec![audit.began()];
+                self.verdict.report("account differs from receipts", account, message, lines);
             }
         }
-    }
-
-    fn report(&mut self, name: &'static str, key: i64, message: String, operations: Vec<usize>) {
-        self.verdict.add(Anomaly { name, is_allowed: false, key, message, operations });
     }
 }
 

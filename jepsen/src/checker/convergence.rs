@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::keyed::{Keyed, REPLICA_READ, by_key};
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, Dot, HistoryError, Kind, Value};
 
 /// What one replica holds for a key at the end.
@@ -31,16 +31,12 @@ pub(super) fn check(calls: &[Call<'_>], verdict: &mut Verdict) -> Result<(), His
         // One differing pair proves the anomaly, so only the first replica that differs is named.
         let [first, others @ ..] = replicas.as_slice() else { continue };
         if let Some(other) = others.iter().find(|other| other.held != first.held) {
-            verdict.add(Anomaly {
-                name: "replicas differ",
-                is_allowed: false,
-                key: *key,
-                message: format!(
-                    "node {} and node {} hold different values at the end",
-                    first.node, other.node
-                ),
-                operations: [first.read.lines(), other.read.lines()].concat(),
-            });
+            let message = format!(
+                "node {} and node {} hold different values at the end",
+                first.node, other.node
+            );
+            let lines = [first.read.lines(), other.read.lines()].concat();
+            verdict.report("replicas differ", *key, message, lines);
         }
     }
     Ok(())
@@ -55,19 +51,16 @@ fn replicas<'a>(
     let mut keys: BTreeMap<i64, BTreeMap<i64, Replica<'a>>> = BTreeMap::new();
     let mut unread = 0;
     for call in calls.iter().filter(|call| call.invoke.f == REPLICA_READ) {
-        let wrong = |message: &str| HistoryError::Operation {
-            operation: call.began(),
-            message: message.to_owned(),
-        };
         let Some(completion) = call.completion.filter(|_| call.is_ok()) else {
             unread += 1;
             continue;
         };
-        let node = completion.node.ok_or_else(|| wrong("a replica-read has a :node"))?;
+        let node = completion.node.ok_or_else(|| call.malformed("a replica-read has a :node"))?;
         let pair = completion.value.as_pair();
-        let (key, held) = pair.ok_or_else(|| wrong("a replica-read is of [KEY HELD]"))?;
+        let (key, held) = pair.ok_or_else(|| call.malformed("a replica-read is of [KEY HELD]"))?;
         let held = held.as_list().and_then(|held| held.iter().map(parse_held).collect());
-        let held = held.ok_or_else(|| wrong("what a replica holds is a list of [VALUE TIME]"))?;
+        let held =
+            held.ok_or_else(|| call.malformed("what a replica holds is a list of [VALUE TIME]"))?;
         let replica = Replica { node, read: *call, held, actors: &completion.actors };
         keys.entry(key).or_default().insert(node, replica);
     }
@@ -116,13 +109,9 @@ fn check_dots(key: i64, keyed: &[Keyed<'_>], replicas: &[Replica<'_>], verdict: 
             of_number.insert(number, (dot.time, *call));
         }
         if let Some(other) = dots.insert(dot, *call) {
-            verdict.add(Anomaly {
-                name: "two writes under one dot",
-                is_allowed: false,
-                key,
-                message: format!("the dot {} of actor {} names both", dot.time, dot.actor),
-                operations: [other.lines(), call.lines()].concat(),
-            });
+            let message = format!("the dot {} of actor {} names both", dot.time, dot.actor);
+            let lines = [other.lines(), call.lines()].concat();
+            verdict.report("two writes under one dot", key, message, lines);
         }
     }
     // A dot or actor without an acknowledged write is suspicious, but not yet wrong: a write with an
@@ -140,13 +129,10 @@ fn check_dots(key: i64, keyed: &[Keyed<'_>], replicas: &[Replica<'_>], verdict: 
             if let Some((written, call)) = number(value).and_then(|it| of_number.get(&it))
                 && *written != time
             {
-                verdict.add(Anomaly {
-                    name: "held under another dot",
-                    is_allowed: false,
-                    key,
-                    message: format!("{value:?} was written at {written} and is held as of {time}"),
-                    operations: [call.lines(), replica.read.lines()].concat(),
-                });
+                let message =
+                    format!("{value:?} was written at {written} and is held as of {time}");
+                let lines = [call.lines(), replica.read.lines()].concat();
+                verdict.report("held under another dot", key, message, lines);
             }
         }
         let mentioned = replica.actors.iter().map(String::as_str);
@@ -157,17 +143,13 @@ fn check_dots(key: i64, keyed: &[Keyed<'_>], replicas: &[Replica<'_>], verdict: 
     let mut report_unexplained = |name, what: &str, of: Vec<(String, Call<'_>)>| {
         if of.len() > unknown {
             let (names, reads): (Vec<String>, Vec<_>) = of.into_iter().unzip();
-            verdict.add(Anomaly {
-                name,
-                is_allowed: false,
-                key,
-                message: format!(
-                    "{what} {}: {} more than the {unknown} writes whose outcome is unknown can account for",
-                    names.join(", "),
-                    names.len() - unknown,
-                ),
-                operations: reads.iter().flat_map(Call::lines).collect(),
-            });
+            let message = format!(
+                "{what} {}: {} more than the {unknown} writes whose outcome is unknown can account for",
+                names.join(", "),
+                names.len() - unknown,
+            );
+            let lines = reads.iter().flat_map(Call::lines).collect();
+            verdict.report(name, key, message, lines);
         }
     };
     let of_times = unexplained_times.into_iter().map(|(time, read)| (time.to_string(), read));

@@ -7,7 +7,7 @@
 
 use super::growth::{self, Step};
 use super::keyed::Keyed;
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind, Value};
 
 /// An addition that is done, or may be.
@@ -104,7 +104,6 @@ fn check_bounds(key: i64, step: &Step<'_>, additions: &[Addition<'_>], verdict: 
         most += upper;
     }
     let message = format!("the count is {count} here, and must be from {least} to {most}");
-    let anomaly = |name, operations| Anomaly { name, is_allowed: false, key, message, operations };
     if count < least {
         // Just enough additions to prove it: their sum exceeds the count even if every subtraction was
         // applied.
@@ -120,9 +119,9 @@ fn check_bounds(key: i64, step: &Step<'_>, additions: &[Addition<'_>], verdict: 
             sum += addition.amount;
             operations.extend(addition.call.lines());
         }
-        verdict.add(anomaly("too low", operations));
+        verdict.report("too low", key, message, operations);
     } else if count > most {
-        verdict.add(anomaly("too high", step.call.lines()));
+        verdict.report("too high", key, message, step.call.lines());
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::feed::CompleteFeed;
-use super::observed::{Export, QUERY, Write, Writes, explain, malformed, report, rows};
+use super::observed::{Export, QUERY, Write, Writes, explain, malformed, report};
 use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind, Value};
 use crate::indexes::{Index, keys_of_partition};
@@ -58,7 +58,8 @@ impl<'a> Query<'a> {
         let field = |name| call.value().field(name);
         let is_named = |index: &Index| field("index") == Some(&Value::from(index.name()));
         let parse = || {
-            let (index, rows) = (Index::ALL.into_iter().find(is_named)?, rows(field("rows")?)?);
+            let index = Index::ALL.into_iter().find(is_named)?;
+            let rows = field("rows")?.as_int_pairs()?;
             Some(Self { call: *call, index, partition: field("partition")?.as_int(), rows })
         };
         parse().ok_or_else(|| malformed(call, "{:index :partition :rows [[KEY VALUE] ...]}"))

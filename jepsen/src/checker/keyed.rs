@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Call, HistoryError, Value};
+use crate::history::{Call, HistoryError, Kind, Value};
 
 /// Name of the operation that reads one key from one replica, without a quorum.
 pub(crate) const REPLICA_READ: &str = "replica-read";
@@ -23,7 +23,7 @@ impl Keyed<'_> {
 
     /// The error for an operation that does not belong to the model.
     pub(super) fn malformed(&self, message: &str) -> HistoryError {
-        HistoryError::Operation { operation: self.call.began(), message: message.to_owned() }
+        self.call.malformed(message)
     }
 }
 
@@ -43,4 +43,17 @@ pub(super) fn by_key<'a>(calls: &[Call<'a>]) -> BTreeMap<i64, Vec<Keyed<'a>>> {
         keys.entry(key).or_default().push(Keyed { call: *call, value });
     }
     keys
+}
+
+/// Why a read cannot have returned the value of this write, if there is a reason: the name of the anomaly, and the lines of
+/// the write. `write` is `None` if the history has no write of the value.
+pub(super) fn impossible(
+    write: Option<Call<'_>>,
+    read: Call<'_>,
+) -> Option<(&'static str, Vec<usize>)> {
+    let Some(write) = write else { return Some(("never written", Vec::new())) };
+    if write.kind() == Kind::Fail {
+        return Some(("failed but there", write.lines()));
+    }
+    (write.began() > read.ended()).then(|| ("read before it was written", write.lines()))
 }

@@ -8,9 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::keyed::Keyed;
+use super::growth::{Step, regressions};
+use super::keyed::{Keyed, impossible};
 use super::linearizable;
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind, Value};
 
 /// Checks one key.
@@ -52,10 +53,10 @@ pub(super) fn check(
             && reported.insert((name, read.value.as_int()))
         {
             let operations = [lines, read.call.lines()].concat();
-            verdict.add(Anomaly { name, is_allowed: false, key, message, operations });
+            verdict.report(name, key, message, operations);
         }
     }
-    check_monotonic(key, reads, verdict);
+    check_monotonic(key, &reads, verdict);
     linearizable::check(key, calls, true, verdict)
 }
 
@@ -76,14 +77,10 @@ fn check_value(
     read: &Keyed<'_>,
     writes: &[Call<'_>],
 ) -> Option<Violation> {
-    let is_read = format!("value {value} is read");
-    let Some(write) = write else { return Some(("never written", is_read, Vec::new())) };
-    if write.kind() == Kind::Fail {
-        return Some(("failed but there", is_read, write.lines()));
+    if let Some((name, lines)) = impossible(write.copied(), read.call) {
+        return Some((name, format!("value {value} is read"), lines));
     }
-    if write.began() > read.call.ended() {
-        return Some(("read before it was written", is_read, write.lines()));
-    }
+    let write = write.expect("a value that was never written is impossible");
     // Concurrent writes may win in either order. Only a write that began after this one had ended is
     // certain to have the greater dot. A write with an unknown outcome never ends, so it is never stale.
     let by = newest(writes, read).filter(|by| write.ended() < by.began())?;
@@ -108,40 +105,17 @@ fn check_absence(deletes: &[Call<'_>], read: &Keyed<'_>, writes: &[Call<'_>]) ->
 }
 
 /// Reports each read that returns an earlier dot than a read that had ended before it began.
-fn check_monotonic(key: i64, mut reads: Vec<Keyed<'_>>, verdict: &mut Verdict) {
-    reads.retain(|read| time(read).is_some());
-    // One pass over the reads in the order of their beginnings; `greatest` is the greatest dot among the
-    // reads that had ended by then. Concurrent reads are not compared: they may be answered in either
-    // order.
-    let mut by_end = reads.clone();
-    by_end.sort_by_key(|read| read.call.ended());
-    reads.sort_by_key(|read| read.call.began());
-    let mut ended = by_end.iter().peekable();
-    let mut greatest: Option<&Keyed<'_>> = None;
-    for read in &reads {
-        while let Some(earlier) = ended.next_if(|earlier| earlier.call.ended() < read.call.began())
-        {
-            if greatest.is_none_or(|greatest| time(earlier) > time(greatest)) {
-                greatest = Some(earlier);
-            }
-        }
-        if let Some(earlier) = greatest
-            && time(earlier) > time(read)
-        {
-            verdict.add(Anomaly {
-                name: "went back",
-                is_allowed: false,
-                key,
-                message: "a read gives an earlier dot than a read that had ended before".to_owned(),
-                operations: [earlier.call.lines(), read.call.lines()].concat(),
-            });
-        }
+fn check_monotonic(key: i64, reads: &[Keyed<'_>], verdict: &mut Verdict) {
+    let steps = reads.iter().filter_map(|&Keyed { call, .. }| {
+        // The hybrid time at which the value that was read was written.
+        let time = call.completion?.written?;
+        Some(Step { call, ended: call.ended(), before: time, after: time })
+    });
+    for (earlier, read) in regressions(steps.collect()) {
+        let message = "a read gives an earlier dot than a read that had ended before".to_owned();
+        let lines = [earlier.call.lines(), read.call.lines()].concat();
+        verdict.report("went back", key, message, lines);
     }
-}
-
-/// The hybrid time at which the value that was read was written.
-fn time(read: &Keyed<'_>) -> Option<u64> {
-    read.call.completion.and_then(|completion| completion.written)
 }
 
 #[cfg(test)]

@@ -64,13 +64,9 @@ impl<'a> Transactions<'a> {
     fn parse(calls: &[Call<'a>]) -> Result<Self, HistoryError> {
         let (mut all, mut appends) = (Vec::new(), HashMap::<_, Append>::new());
         for (writer, call) in calls.iter().enumerate() {
-            let wrong = |message: &str| HistoryError::Operation {
-                operation: call.began(),
-                message: message.to_owned(),
-            };
             let steps = Step::parse_all(call.value()).filter(|_| call.invoke.f == TXN);
             let mut steps = steps.ok_or_else(|| {
-                wrong("an operation is a :txn of [:r KEY LIST] and [:append KEY ELEMENT], with whole numbers")
+                call.malformed("an operation is a :txn of [:r KEY LIST] and [:append KEY ELEMENT], with whole numbers")
             })?;
             steps.retain(|step| call.is_ok() || matches!(step, Step::Append { .. }));
             let transaction = Transaction { call: *call, steps };
@@ -84,7 +80,7 @@ impl<'a> Transactions<'a> {
                     .insert((key, element), Append { writer, previous, is_last: true })
                     .is_some()
                 {
-                    return Err(wrong("each element is appended to a key only once"));
+                    return Err(call.malformed("each element is appended to a key only once"));
                 }
             }
             all.push(transaction);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::keyed::{Keyed, by_key};
-use super::verdict::{Anomaly, Verdict};
+use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Kind, Value};
 
 /// Name of the operation with which a watcher gets one event: `{:feed :lane :number :key :kind :old :new}`. If it fails
@@ -99,7 +99,7 @@ pub(super) fn report<'a>(
     proof: impl IntoIterator<Item = Call<'a>>,
 ) {
     let operations = proof.into_iter().flat_map(|call| call.lines()).collect();
-    verdict.add(Anomaly { name, is_allowed: false, key, message, operations });
+    verdict.report(name, key, message, operations);
 }
 
 /// The table at the end of a test.
@@ -114,21 +114,15 @@ impl<'a> Export<'a> {
     pub(super) fn last(observations: &[Call<'a>]) -> Result<Option<Self>, HistoryError> {
         let is_export = |call: &&Call<'_>| call.invoke.f == EXPORT && call.is_ok();
         let Some(call) = observations.iter().rfind(is_export) else { return Ok(None) };
-        let rows = rows(call.value()).ok_or_else(|| malformed(call, "[[KEY VALUE] ...]"))?;
+        let rows =
+            call.value().as_int_pairs().ok_or_else(|| malformed(call, "[[KEY VALUE] ...]"))?;
         Ok(Some(Self { call: *call, values: rows.into_iter().collect() }))
     }
 }
 
-/// Parses `[[KEY VALUE] ...]`.
-pub(super) fn rows(value: &Value) -> Option<Vec<(i64, i64)>> {
-    let row = |row: &Value| row.as_pair().and_then(|(key, value)| Some((key, value.as_int()?)));
-    value.as_list()?.iter().map(row).collect()
-}
-
 /// The error for an observation whose value does not have this form.
 pub(super) fn malformed(call: &Call<'_>, form: &str) -> HistoryError {
-    let message = format!("the result of `{}` has the form {form}", call.invoke.f);
-    HistoryError::Operation { operation: call.began(), message }
+    call.malformed(&format!("the result of `{}` has the form {form}", call.invoke.f))
 }
 
 /// A value or its absence, for messages.

@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use super::keyed::Keyed;
-use super::verdict::{Anomaly, Verdict};
-use crate::history::{Call, HistoryError, Kind, Process};
+use super::keyed::{Keyed, impossible};
+use super::verdict::Verdict;
+use crate::history::{Call, HistoryError, Process};
 
 /// The number of a write, and the operation that proves that the write is visible or acknowledged.
 type Proof<'a> = (i64, Call<'a>);
@@ -106,20 +106,14 @@ impl<'a> Checker<'a> {
     /// returned.
     fn read(&mut self, keyed: &Keyed<'a>, verdict: &mut Verdict) -> Result<(), HistoryError> {
         let Some(reader) = session(&keyed.call) else { return Ok(()) };
-        let pairs = keyed.value.as_list().unwrap_or_default().iter().map(|pair| {
-            let [process, number] = pair.as_ints()?.try_into().ok()?;
-            Some((process, number))
-        });
-        let is_list = keyed.value.as_list().is_some();
-        let found: Option<BTreeMap<i64, i64>> = pairs.collect();
-        let found = found.filter(|_| is_list);
+        let found = keyed.value.as_int_pairs().map(BTreeMap::from_iter);
         let found =
             found.ok_or_else(|| keyed.malformed("a read finds `[[process number] ...]`"))?;
         self.report_impossible(keyed.call, &found, verdict);
         let of = |process: i64| found.get(&process).copied().unwrap_or(0);
         let mut report = |name, message: String, proof: &Proof<'_>| {
             let operations = [proof.1.lines(), keyed.call.lines()].concat();
-            verdict.add(Anomaly { name, is_allowed: false, key: self.key, message, operations });
+            verdict.report(name, self.key, message, operations);
         };
         if let Some(own) = self.own.get(&reader).filter(|own| of(reader) < own.0) {
             let (number, was) = (own.0, of(reader));
@@ -155,18 +149,11 @@ impl<'a> Checker<'a> {
     /// Reports writes that a read returned although they cannot have been applied.
     fn report_impossible(&self, read: Call<'a>, found: &BTreeMap<i64, i64>, verdict: &mut Verdict) {
         for (process, number) in found {
-            let write = self.writes.get(&(*process, *number));
-            let (name, lines) = match write {
-                None => ("never written", Vec::new()),
-                Some(write) if write.kind() == Kind::Fail => ("failed but there", write.lines()),
-                Some(write) if write.began() > read.ended() => {
-                    ("read before it was written", write.lines())
-                }
-                Some(_) => continue,
-            };
+            let write = self.writes.get(&(*process, *number)).copied();
+            let Some((name, lines)) = impossible(write, read) else { continue };
             let message = format!("write {number} of process {process} is read");
             let operations = [lines, read.lines()].concat();
-            verdict.add(Anomaly { name, is_allowed: false, key: self.key, message, operations });
+            verdict.report(name, self.key, message, operations);
         }
     }
 }

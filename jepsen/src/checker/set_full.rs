@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::keyed::Keyed;
-use super::verdict::{Anomaly, Verdict};
+use super::keyed::{Keyed, impossible};
+use super::verdict::Verdict;
 use crate::history::{HistoryError, Kind};
 
 struct Read<'a> {
@@ -34,13 +34,8 @@ pub(super) fn check(
                 let list = list.ok_or_else(|| keyed.malformed("a set is a list of numbers"))?;
                 let elements: BTreeSet<i64> = list.iter().copied().collect();
                 if elements.len() < list.len() {
-                    verdict.add(Anomaly {
-                        name: "duplicate",
-                        is_allowed: false,
-                        key,
-                        message: "a read shows an element twice".to_owned(),
-                        operations: keyed.call.lines(),
-                    });
+                    let message = "a read shows an element twice".to_owned();
+                    verdict.report("duplicate", key, message, keyed.call.lines());
                 }
                 reads.push(Read { keyed: *keyed, elements });
             }
@@ -72,21 +67,13 @@ fn report_impossible(
             if reported.contains(element) {
                 continue;
             }
-            let (name, mut lines) = match adds.get(element) {
-                None => ("never written", Vec::new()),
-                Some(add) if add.call.kind() == Kind::Fail => {
-                    ("failed but there", add.call.lines())
-                }
-                Some(add) if add.call.began() > read.keyed.call.ended() => {
-                    ("read before it was written", add.call.lines())
-                }
-                Some(_) => continue,
-            };
+            let add = adds.get(element).map(|add| add.call);
+            let Some((name, mut lines)) = impossible(add, read.keyed.call) else { continue };
             // Report an element once, however many reads contain it.
             reported.insert(*element);
             lines.extend(read.keyed.call.lines());
             let message = format!("element {element} is read");
-            verdict.add(Anomaly { name, is_allowed: false, key, message, operations: lines });
+            verdict.report(name, key, message, lines);
         }
     }
 }
@@ -125,7 +112,7 @@ fn report_missing(
         }
         None => ("lost", format!("element {element} was there and is gone")),
     };
-    verdict.add(Anomaly { name, is_allowed: false, key, message, operations });
+    verdict.report(name, key, message, operations);
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::keyed::Keyed;
+use super::keyed::{Keyed, impossible};
 use super::verdict::{Anomaly, Verdict};
 use crate::history::{Call, HistoryError, Kind};
 
@@ -57,7 +57,8 @@ pub(super) fn check(
         };
         let is_early = read.call.began() < strict_from;
         for value in &read.values {
-            if let Some((name, lines)) = impossible(*value, &writes, read) {
+            let write = writes.get(value).map(|write| write.call);
+            if let Some((name, lines)) = impossible(write, read.call) {
                 report(name, false, *value, format!("value {value} is read"), lines);
             } else if let Some((name, by, lines)) = superseded(*value, &writes, read) {
                 let message = format!("value {value} is read after {by} had replaced it");
@@ -125,13 +126,8 @@ fn parse<'a>(
                     values.ok_or_else(|| keyed.malformed("a read gives a list of numbers"))?;
                 let distinct: BTreeSet<i64> = values.iter().copied().collect();
                 if distinct.len() < values.len() {
-                    verdict.add(Anomaly {
-                        name: "duplicate",
-                        is_allowed: false,
-                        key,
-                        message: "a read gives a value twice".to_owned(),
-                        operations: keyed.call.lines(),
-                    });
+                    let message = "a read gives a value twice".to_owned();
+                    verdict.report("duplicate", key, message, keyed.call.lines());
                 }
                 reads.push(Read { call: keyed.call, values: distinct });
             }
@@ -158,24 +154,6 @@ fn parse<'a>(
         }
     }
     Ok((writes, reads))
-}
-
-/// The reason why a value that was read cannot have been written by then, if there is one.
-fn impossible(
-    value: i64,
-    writes: &BTreeMap<i64, Write<'_>>,
-    read: &Read<'_>,
-) -> Option<(&'static str, Vec<usize>)> {
-    match writes.get(&value) {
-        None => Some(("never written", Vec::new())),
-        Some(write) if write.call.kind() == Kind::Fail => {
-            Some(("failed but there", write.call.lines()))
-        }
-        Some(write) if write.call.began() > read.call.ended() => {
-            Some(("read before it was written", write.call.lines()))
-        }
-        Some(_) => None,
-    }
 }
 
 /// The write that covers a value and was known before the read began. Every later quorum read meets that

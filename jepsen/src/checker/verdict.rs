@@ -58,6 +58,17 @@ impl Verdict {
         self.cycles.get(&anomaly).map_or(&[], Vec::as_slice)
     }
 
+    /// Adds an anomaly that the model does not allow. `operations` are the lines that prove it.
+    pub(super) fn report(
+        &mut self,
+        name: &'static str,
+        key: i64,
+        message: String,
+        operations: Vec<usize>,
+    ) {
+        self.add(Anomaly { name, is_allowed: false, key, message, operations });
+    }
+
     pub(super) fn add_cycle(&mut self, anomaly: Anomaly, cycle: Vec<Link>) {
         let position = self.anomalies.len();
         self.add(anomaly);

@@ -32,6 +32,12 @@ impl Value {
         self.as_list()?.iter().map(Self::as_int).collect()
     }
 
+    /// The pairs of a list of the form `[[NUMBER NUMBER] ...]`.
+    pub(crate) fn as_int_pairs(&self) -> Option<Vec<(i64, i64)>> {
+        let pair = |pair: &Self| pair.as_pair().and_then(|(key, it)| Some((key, it.as_int()?)));
+        self.as_list()?.iter().map(pair).collect()
+    }
+
     /// The texts of a list that has nothing else.
     pub(crate) fn as_texts(&self) -> Option<Vec<String>> {
         let text = |value: &Self| match value {
@@ -43,13 +49,8 @@ impl Value {
 
     /// A key and its value in the form of `jepsen.independent`: `[key value]`.
     pub(crate) fn as_pair(&self) -> Option<(i64, &Self)> {
-        match self {
-            Self::List(list) => match list.as_slice() {
-                [key, value] => Some((key.as_int()?, value)),
-                _ => None,
-            },
-            _ => None,
-        }
+        let [key, value] = self.as_list()? else { return None };
+        Some((key.as_int()?, value))
     }
 
     pub(crate) fn field(&self, name: &str) -> Option<&Self> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::Transactions;
-use crate::checker::verdict::{Anomaly, Verdict};
+use crate::checker::verdict::Verdict;
 use crate::history::{Kind, Step};
 
 /// What is known about one key.
@@ -222,6 +222,6 @@ impl<'a> Checker<'a, '_> {
 
     fn report(&mut self, name: &'static str, key: i64, message: String, transactions: &[usize]) {
         let operations = self.transactions.lines(transactions);
-        self.verdict.add(Anomaly { name, is_allowed: false, key, message, operations });
+        self.verdict.report(name, key, message, operations);
     }
 }
