@@ -4,8 +4,7 @@
 //! The queue has no clock and no socket. The caller passes the time and sends the packets that are due.
 //! Random choices come from a seed. If the queue is full, further packets are lost, as in a router.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, Instant};
 
@@ -80,43 +79,15 @@ impl fmt::Display for Counts {
     }
 }
 
-/// A delayed packet and its destination. Packets are ordered by the time at which they leave.
-#[derive(Debug)]
-struct Packet<E> {
-    due: Instant,
-    /// Packets that are due at the same time leave in the order of this number.
-    number: u64,
-    bytes: Vec<u8>,
-    destination: E,
-}
-
-impl<E> PartialEq for Packet<E> {
-    fn eq(&self, other: &Self) -> bool {
-        (self.due, self.number) == (other.due, other.number)
-    }
-}
-
-impl<E> Eq for Packet<E> {}
-
-impl<E> PartialOrd for Packet<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<E> Ord for Packet<E> {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.due, self.number).cmp(&(other.due, other.number))
-    }
-}
-
 /// The queue of one direction.
 #[derive(Debug)]
 pub(super) struct Queue<E> {
     pub(super) conditions: Conditions,
     pub(super) counts: Counts,
     random: Rng,
-    under_way: BinaryHeap<Reverse<Packet<E>>>,
+    /// The delayed packets and their destinations, by the time at which they leave and by a serial number. Packets that are due
+    /// at the same time leave in the order of this number.
+    under_way: BTreeMap<(Instant, u64), (Vec<u8>, E)>,
     /// Size of all delayed packets.
     bytes: usize,
     number_next: u64,
@@ -130,7 +101,7 @@ impl<E: Clone> Queue<E> {
             conditions: Conditions::default(),
             counts: Counts::default(),
             random: Rng::with_seed(seed),
-            under_way: BinaryHeap::new(),
+            under_way: BTreeMap::new(),
             bytes: 0,
             number_next: 0,
             last_due: None,
@@ -181,14 +152,14 @@ impl<E: Clone> Queue<E> {
         if self.next_due()? > now {
             return None;
         }
-        let Reverse(packet) = self.under_way.pop()?;
-        self.bytes -= packet.bytes.len();
-        Some((packet.bytes, packet.destination))
+        let (_, (bytes, destination)) = self.under_way.pop_first()?;
+        self.bytes -= bytes.len();
+        Some((bytes, destination))
     }
 
     /// When the next packet is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.under_way.peek().map(|Reverse(packet)| packet.due)
+        self.under_way.keys().next().map(|(due, _)| *due)
     }
 
     fn put(&mut self, due: Instant, bytes: Vec<u8>, destination: E) {
@@ -197,9 +168,8 @@ impl<E: Clone> Queue<E> {
             return;
         }
         self.bytes += bytes.len();
-        let number = self.number_next;
+        self.under_way.insert((due, self.number_next), (bytes, destination));
         self.number_next += 1;
-        self.under_way.push(Reverse(Packet { due, number, bytes, destination }));
     }
 
     /// Draws whether an event of this probability happens.
