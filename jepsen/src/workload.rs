@@ -344,7 +344,7 @@ pub(crate) struct Plan {
     workload: Workload,
     /// The shares of the keys and values, at least one.
     allocations: Vec<Allocation>,
-    /// Only for the workloads with compare-and-sets.
+    /// Only the workloads with compare-and-sets read these values.
     last_values: LastValues,
     /// The table of a workload that [uses the DynamoDB endpoint](Workload::uses_dynamodb).
     pub(crate) items: Option<Items>,
@@ -441,7 +441,7 @@ impl Plan {
         memory: &mut Memory,
     ) -> Completion {
         let table = &connection.table;
-        match self.workload {
+        let completion = match self.workload {
             Workload::Set => elements::perform_set(request, table).await,
             Workload::Insert => elements::perform_insert(request, table).await,
             Workload::Scan => elements::perform_scan(request, table).await,
@@ -450,12 +450,10 @@ impl Plan {
                 register::perform(request, table, memory).await
             }
             Workload::Latest | Workload::WatchLatest => latest::perform(request, table).await,
-            Workload::Watch | Workload::Index => {
-                documents::perform(request, table, &self.last_values).await
-            }
+            Workload::Watch | Workload::Index => documents::perform(request, table).await,
             Workload::Counter => counter::perform(request, table, memory).await,
             Workload::Session => session::perform(request, table, memory).await,
-            Workload::Cas => cas::perform(request, table, &self.last_values).await,
+            Workload::Cas => change::perform(request, table).await,
             Workload::Add | Workload::Throttled => add::perform(request, table).await,
             Workload::Volume => self.volume.perform(request, connection).await,
             Workload::Append => append::perform(request, table).await,
@@ -463,22 +461,16 @@ impl Plan {
             Workload::ListAppend => list_append::perform(request, connection).await,
             Workload::Bank => bank::perform(request, connection, self.moves_clocks).await,
             Workload::S3Object | Workload::S3Coded => {
-                let completion = self
-                    .objects
-                    .as_ref()
-                    .expect("the runner has created the bucket")
-                    .perform(request, self.moves_clocks)
-                    .await;
-                self.last_values.note(request, &completion);
-                completion
+                let objects = self.objects.as_ref().expect("the runner has created the bucket");
+                objects.perform(request, self.moves_clocks).await
             }
             Workload::DynamodbAdd | Workload::DynamodbClaim | Workload::DynamodbItem => {
                 let items = self.items.as_ref().expect("the runner has created the table");
-                let completion = items.perform(request, table).await;
-                self.last_values.note(request, &completion);
-                completion
+                items.perform(request, table).await
             }
-        }
+        };
+        self.last_values.note(request, &completion);
+        completion
     }
 
     /// Reads what a replica holds for a key. `table` must be a handle that only reaches this replica.

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use fastrand::Rng;
-use quoit_client::Table;
 
 use super::allocation::Allocation;
 use super::change;
@@ -49,12 +48,6 @@ pub(super) fn next(allocation: &Allocation, last: &LastValues, random: &mut Rng)
         }
         _ => change::compare_and_set(key, last.get(key), Some(allocation.unique())),
     }
-}
-
-pub(super) async fn perform(request: &Request, table: &Table, last: &LastValues) -> Completion {
-    let completion = change::perform(request, table).await;
-    last.note(request, &completion);
-    completion
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use quoit_client::{
-    ConditionError, Context, KeyAction, KeyCondition, Table, Value as Stored, with_sources,
+    ConditionError, Context, IntoKey, Key, KeyAction, KeyCondition, Table, Value as Stored,
+    with_sources,
 };
 
 use super::encoding::{decode, encode, name};
@@ -18,11 +19,23 @@ pub(super) fn compare_and_set(key: i64, expected: Option<i64>, new: Option<i64>)
 
 /// Sends a read, a write of a number, or a compare-and-set.
 pub(super) async fn perform(request: &Request, table: &Table) -> Completion {
-    let key = name(request.key);
+    let encoded = |number| encode(&[number]);
+    perform_on(name(request.key).into_key(), request, table, encoded, number).await
+}
+
+/// Like [`perform`], for any form of keys and values. `encode` makes the value of a number, and `found` reverses that.
+pub(super) async fn perform_on(
+    key: Key,
+    request: &Request,
+    table: &Table,
+    encode: impl Fn(i64) -> Bytes,
+    found: fn(&[Stored]) -> Value,
+) -> Completion {
+    let encoded = |value: &Value| value.as_int().map(&encode);
     if let Some([expected, new]) = request.value.as_list() {
         let condition = encoded(expected).map_or(KeyCondition::Absent, KeyCondition::Value);
         let action = encoded(new).map_or(KeyAction::Delete, KeyAction::put);
-        return completion(table.change(key, condition, action).await, number);
+        return completion(table.change(key, condition, action).await, found);
     }
     if let Some(value) = encoded(&request.value) {
         let written: Completion = table.put(key, value, &Context::none()).await.into();
@@ -32,7 +45,7 @@ pub(super) async fn perform(request: &Request, table: &Table) -> Completion {
         };
     }
     match table.get(key).await {
-        Ok(reading) => Completion::Read(number(&reading.siblings), None),
+        Ok(reading) => Completion::Read(found(&reading.siblings), None),
         Err(error) => error.into(),
     }
 }
@@ -68,10 +81,6 @@ pub(super) fn held<'a>(request: &'a Request, completion: &'a Completion) -> Opti
         | Completion::Fail(_)
         | Completion::Info(_) => None,
     }
-}
-
-fn encoded(value: &Value) -> Option<Bytes> {
-    value.as_int().map(|number| encode(&[number]))
 }
 
 /// The number that a key holds; nil if the key has no value. Several values become -1, which no process

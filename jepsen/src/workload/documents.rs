@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use quoit_client::{Context, IntoKey, Key, KeyAction, KeyCondition, Table, Value as Stored};
+use quoit_client::{IntoKey, Key, Table, Value as Stored};
 
 use super::allocation::Allocation;
 use super::cas::LastValues;
-use super::change::{compare_and_set, completion};
+use super::change::{compare_and_set, perform_on};
 use super::encoding::name;
 use super::request::{Completion, Request};
 use crate::history::Value;
@@ -34,26 +34,10 @@ pub(super) fn next(allocation: &Allocation, last: &LastValues, random: &mut Rng)
     }
 }
 
-pub(super) async fn perform(request: &Request, table: &Table, last: &LastValues) -> Completion {
+pub(super) async fn perform(request: &Request, table: &Table) -> Completion {
     let key = (name(partition_of(request.key)), name(request.key)).into_key();
-    let encoded = |value: &Value| {
-        value.as_int().map(|value| Bytes::from(document(request.key, value).to_string()))
-    };
-    let completion = if let Some([expected, new]) = request.value.as_list() {
-        let condition = encoded(expected).map_or(KeyCondition::Absent, KeyCondition::Value);
-        let action = encoded(new).map_or(KeyAction::Delete, KeyAction::put);
-        completion(table.change(key, condition, action).await, held)
-    } else if let Some(value) = encoded(&request.value) {
-        match table.put(key, value, &Context::none()).await.into() {
-            Completion::Written(_) => Completion::Done,
-            other => other,
-        }
-    } else {
-        let reading = table.get(key).await;
-        reading.map_or_else(Into::into, |reading| Completion::Read(held(&reading.siblings), None))
-    };
-    last.note(request, &completion);
-    completion
+    let encode = |value| Bytes::from(document(request.key, value).to_string());
+    perform_on(key, request, table, encode, held).await
 }
 
 /// The number of a stored key of any tracked workload; -1, which no process uses, for another key.

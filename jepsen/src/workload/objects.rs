@@ -76,10 +76,7 @@ impl Objects {
             (Value::Text(_), _) => self.find_in_listing(&key).await,
             _ => self.get(&key, moves_clocks).await,
         };
-        read.map_or_else(
-            |(Failure::NotDone(reason) | Failure::Unknown(reason))| Completion::Fail(reason),
-            |found| Completion::Read(found.into(), None),
-        )
+        read.map_or_else(without_effect, |found| Completion::Read(found.into(), None))
     }
 
     /// No request is sent twice: S3 has no ids by which a node could recognise a repetition.
@@ -91,27 +88,17 @@ impl Objects {
     ) -> Completion {
         self.numbers.lock().unwrap_or_else(PoisonError::into_inner).insert(etag_of(number), number);
         let (path, text) = (format!("/{}/{key}", self.bucket), text_of(number));
-        let answer = match has_parts(number) {
-            false => self.sdk.send("PUT", &path, condition, &text).await,
-            true => match self.upload_part(&path, &text).await {
-                Err(Failure::NotDone(reason) | Failure::Unknown(reason)) => {
-                    return Completion::Fail(reason);
-                }
-                Ok(target) => {
-                    let part = format!(
-                        "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
-                        Etag::of(text.as_bytes())
-                    );
-                    self.sdk
-                        .send(
-                            "POST",
-                            &target,
-                            condition,
-                            &format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"),
-                        )
-                        .await
-                }
-            },
+        let answer = if has_parts(number) {
+            let target = match self.upload_part(&path, &text).await {
+                Ok(target) => target,
+                Err(failure) => return without_effect(failure),
+            };
+            let etag = Etag::of(text.as_bytes());
+            let part = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+            let body = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+            self.sdk.send("POST", &target, condition, &body).await
+        } else {
+            self.sdk.send("PUT", &path, condition, &text).await
         };
         match answer.and_then(|response| expect(response, &[200, 404, 412])) {
             Ok(Response { status: 200, .. }) => Completion::Done,
@@ -156,21 +143,17 @@ impl Objects {
 
     async fn find_in_listing(&self, key: &str) -> Result<Option<i64>, Failure> {
         // No other key with this beginning comes before it.
-        let listing = expect(
-            self.sdk
-                .send(
-                    "GET",
-                    &format!("/{}?list-type=2&max-keys=1&prefix={key}", self.bucket),
-                    None,
-                    "",
-                )
-                .await?,
-            &[200],
-        )?;
+        let target = format!("/{}?list-type=2&max-keys=1&prefix={key}", self.bucket);
+        let listing = expect(self.sdk.send("GET", &target, None, "").await?, &[200])?;
         let etag = element(&listing, "ETag").filter(|_| element(&listing, "Key") == Some(key));
         let numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(etag.map(|etag| numbers.get(&etag.replace("&quot;", "")).copied().unwrap_or(INVENTED)))
     }
+}
+
+/// The completion after a failed request that changes no object, even if it was done.
+fn without_effect((Failure::NotDone(reason) | Failure::Unknown(reason)): Failure) -> Completion {
+    Completion::Fail(reason)
 }
 
 fn has_parts(number: i64) -> bool {
