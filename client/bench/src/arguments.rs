@@ -147,7 +147,7 @@ pub struct BenchArguments {
     repeat: u16,
     /// Write all keys first, even if they exist.
     #[arg(long)]
-    load: bool,
+    pub(crate) load: bool,
     /// Determines the values and the order of the keys.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -211,19 +211,6 @@ impl BenchArguments {
             None if self.processes > 1 => 1,
             _ => self.threads.into(),
         }
-    }
-
-    /// Returns the arguments of `quoit bench compare`, which needs no cluster.
-    pub(crate) fn comparison(&self) -> Option<&CompareArguments> {
-        match &self.action {
-            Some(BenchAction::Compare(arguments)) => Some(arguments),
-            _ => None,
-        }
-    }
-
-    /// Whether to write all keys first, even if they exist.
-    pub(crate) fn must_load(&self) -> bool {
-        self.load
     }
 
     /// Returns the default of `--table`.

@@ -27,16 +27,6 @@ pub enum ArrivalKind {
     Uniform,
 }
 
-impl ArrivalKind {
-    /// Returns the value of `--arrivals` that selects this kind.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Poisson => "poisson",
-            Self::Uniform => "uniform",
-        }
-    }
-}
-
 /// The settings of an open loop in one process.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct OpenLoop {

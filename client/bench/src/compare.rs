@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quoit_cli::{CommandError, Grid, Output, count_text};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::document::{Document, RunDocument};
@@ -27,10 +28,10 @@ pub(crate) struct CompareArguments {
 /// The metrics that are compared for each kind of operation.
 const METRICS: [&str; 7] = ["per second", "mean", "p50", "p95", "p99", "p99.9", "max"];
 
-/// One metric of one kind of operation, in both results.
-#[derive(Debug, Clone, PartialEq)]
+/// One metric of one kind of operation, in both results. `--json` prints these fields.
+#[derive(Debug, Clone, PartialEq, Serialize)]
 struct Row {
-    kind: String,
+    operation: String,
     metric: &'static str,
     base: f64,
     other: f64,
@@ -50,8 +51,12 @@ pub(crate) fn run(arguments: &CompareArguments, output: Output) -> Result<(), Co
         let rows = compare(&base, &other);
         let differences = differences(&base, &other);
         if output.is_json() {
-            let names = [arguments.base.display().to_string(), path.display().to_string()];
-            output.json(&to_json(&names, &differences, &rows))?;
+            output.json(&json!({
+                "base": arguments.base.display().to_string(),
+                "other": path.display().to_string(),
+                "not_the_same": Vec::from_iter(differences.iter().map(|(name, ..)| name)),
+                "ratios": rows,
+            }))?;
         } else {
             let heading = format!(
                 "workload {}: {} ({} runs) against {} ({} runs)\n",
@@ -130,7 +135,7 @@ fn compare(base: &Document, other: &Document) -> Vec<Row> {
             pairs.fold((f64::INFINITY, 0.0_f64), |(least, most), it| (least.min(it), most.max(it)));
         let (base, other) = (median(base_values), median(other_values));
         rows.push(Row {
-            kind: kind.clone(),
+            operation: kind.clone(),
             metric: METRICS[*place],
             base,
             other,
@@ -187,7 +192,7 @@ fn render(rows: &[Row]) -> String {
             _ => latency_text(value.round() as u64),
         };
         grid.row([
-            row.kind.clone(),
+            row.operation.clone(),
             row.metric.to_owned(),
             shown(row.base),
             shown(row.other),
@@ -196,26 +201,6 @@ fn render(rows: &[Row]) -> String {
         ]);
     }
     grid.render()
-}
-
-fn to_json(names: &[String; 2], differences: &[(String, String, String)], rows: &[Row]) -> Value {
-    let rows = rows.iter().map(|row| {
-        json!({
-            "operation": row.kind,
-            "metric": row.metric,
-            "base": row.base,
-            "other": row.other,
-            "ratio": row.ratio,
-            "least": row.least,
-            "greatest": row.greatest,
-        })
-    });
-    json!({
-        "base": names[0],
-        "other": names[1],
-        "not_the_same": differences.iter().map(|(name, ..)| name).collect::<Vec<_>>(),
-        "ratios": rows.collect::<Vec<_>>(),
-    })
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::measured::PackedHistogram;
 use crate::parameters::Parameters;
-use crate::results::{Interval, KindResults, OpenResults, Results};
+use crate::results::{Interval, KindResults, OpenResults, Results, Summary};
 use crate::shares::Shares;
 use crate::tracking::Lag;
 
@@ -124,18 +124,7 @@ struct IntervalDocument {
     begins_s: f64,
     seconds: f64,
     errors: u64,
-    operations: BTreeMap<String, IntervalOperation>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct IntervalOperation {
-    done: u64,
-    mean_us: f64,
-    p50_us: u64,
-    p95_us: u64,
-    p99_us: u64,
-    p999_us: u64,
-    max_us: u64,
+    operations: BTreeMap<String, Summary>,
 }
 
 /// Why a file cannot be read as a result. Nothing was changed.
@@ -302,19 +291,7 @@ impl OpenDocument {
 
 impl IntervalDocument {
     fn new(interval: &Interval) -> Self {
-        let operations = interval.kinds.iter().map(|kind| {
-            let summary = kind.summary;
-            let operation = IntervalOperation {
-                done: summary.done,
-                mean_us: summary.mean_us,
-                p50_us: summary.p50_us,
-                p95_us: summary.p95_us,
-                p99_us: summary.p99_us,
-                p999_us: summary.p999_us,
-                max_us: summary.max_us,
-            };
-            (kind.name.to_owned(), operation)
-        });
+        let operations = interval.kinds.iter().map(|kind| (kind.name.to_owned(), kind.summary));
         Self {
             begins_s: interval.begins_s,
             seconds: interval.seconds,

@@ -42,8 +42,8 @@ pub(crate) struct ItemTable {
 }
 
 impl ItemTable {
-    pub(crate) fn new(endpoints: &Arc<Endpoints>, name: &str) -> Self {
-        Self { endpoints: Arc::clone(endpoints), name: json!(name).to_string().into() }
+    pub(crate) fn new(endpoints: Endpoints, name: &str) -> Self {
+        Self { endpoints: Arc::new(endpoints), name: json!(name).to_string().into() }
     }
 
     /// Opens connections until there are `count`.

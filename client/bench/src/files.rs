@@ -64,11 +64,8 @@ impl Files {
         let path = folder.join("intervals.hlog");
         let log = interval_log(results, started).map_err(|error| write_error(&path, &error))?;
         self.write(&path, &log)?;
-        let plot_error = |error: plots::PlotError| CommandError::NotDone(error.to_string());
-        let throughput = plots::throughput(results, title).map_err(plot_error)?;
-        self.write(&folder.join("throughput.svg"), &throughput)?;
-        let latency = plots::latency(results, title).map_err(plot_error)?;
-        self.write(&folder.join("latency.svg"), &latency)
+        self.write(&folder.join("throughput.svg"), &plots::throughput(results, title)?)?;
+        self.write(&folder.join("latency.svg"), &plots::latency(results, title)?)
     }
 
     /// Writes `result.json`, and returns its path.

@@ -31,17 +31,6 @@ pub enum Distribution {
     Latest,
 }
 
-impl Distribution {
-    /// Returns the value of `--distribution` that selects this distribution.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Uniform => "uniform",
-            Self::Zipfian => "zipfian",
-            Self::Latest => "latest",
-        }
-    }
-}
-
 /// Number of ranks from which YCSB draws for its scrambled distribution, whatever the number of keys.
 const SCRAMBLED_RANKS: u64 = 10_000_000_000;
 
@@ -76,17 +65,13 @@ impl Layout {
     /// Returns the key of a record. All keys have the same length.
     pub(crate) fn key(self, number: u64) -> Key {
         match self {
-            Self::Plain => Key { partition: text(format!("key{number:012}")), sort: Bytes::new() },
+            Self::Plain => Key { partition: format!("key{number:012}").into(), sort: Bytes::new() },
             Self::Partitions { count } => Key {
-                partition: text(format!("list{:012}", number % count)),
-                sort: text(format!("{:012}", number / count)),
+                partition: format!("list{:012}", number % count).into(),
+                sort: format!("{:012}", number / count).into(),
             },
         }
     }
-}
-
-fn text(text: String) -> Bytes {
-    Bytes::from(text)
 }
 
 /// Chooses existing keys, and creates new ones for inserts.

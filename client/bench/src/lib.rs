@@ -91,6 +91,7 @@ pub use arrivals::ArrivalKind;
 pub use keys::Distribution;
 pub use store::Api;
 pub use workload::Workload;
+use workload::name_of;
 
 use arguments::BenchAction;
 use document::{Document, RunDocument};
@@ -118,23 +119,23 @@ async fn execute(
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
     let output = Output::new(options.json);
-    if let Some(comparison) = arguments.comparison() {
-        return compare::run(comparison, output);
+    match &arguments.action {
+        Some(BenchAction::Compare(arguments)) => compare::run(arguments, output),
+        Some(BenchAction::Worker { .. }) => worker::run(options, output).await,
+        Some(BenchAction::Watch(arguments)) => {
+            let client = options.connect().await?;
+            let result = watch::run(&client, arguments, output).await;
+            client.close().await;
+            result
+        }
+        None => {
+            let parameters = arguments.parameters()?;
+            let servers = Servers::connect(&parameters, options).await?;
+            let result = benchmark(&servers, parameters, arguments, options).await;
+            servers.close().await;
+            result
+        }
     }
-    if let Some(BenchAction::Worker { .. }) = arguments.action {
-        return worker::run(options, output).await;
-    }
-    if let Some(BenchAction::Watch(arguments)) = &arguments.action {
-        let client = options.connect().await?;
-        let result = watch::run(&client, arguments, output).await;
-        client.close().await;
-        return result;
-    }
-    let parameters = arguments.parameters()?;
-    let servers = Servers::connect(&parameters, options).await?;
-    let result = benchmark(&servers, parameters, arguments, options).await;
-    servers.close().await;
-    result
 }
 
 async fn benchmark(
@@ -151,11 +152,11 @@ async fn benchmark(
     let mut document = Document::new(parameters.clone(), servers.prepare_table(&parameters).await?);
     let table = servers.store(&parameters).await?;
     let needs_keys = parameters.workload.needs_keys();
-    if arguments.must_load() && parameters.workload == Workload::Add {
+    if arguments.load && parameters.workload == Workload::Add {
         let text = "workload add needs no --load: a key without a value counts as 0";
         return Err(CommandError::BadInput(text.to_owned()));
     }
-    if arguments.must_load() || (needs_keys && !is_loaded(&table, &parameters).await?) {
+    if arguments.load || (needs_keys && !is_loaded(&table, &parameters).await?) {
         load(&table, &parameters).await?;
     }
     let title = describe(&parameters);
@@ -207,7 +208,7 @@ fn describe(parameters: &Parameters) -> String {
         parameters.workload.name(),
         parameters.table,
         parameters.keys,
-        parameters.distribution.name(),
+        name_of(parameters.distribution),
         parameters.value_bytes,
         parameters.in_flight,
     );
@@ -215,7 +216,7 @@ fn describe(parameters: &Parameters) -> String {
         text.push_str(&format!(
             ", {} starts a second ({})",
             count_text(rate.into()),
-            arrivals.name()
+            name_of(arrivals)
         ));
     }
     if parameters.api == Api::Dynamodb {
@@ -234,17 +235,12 @@ async fn measure(
     repetition: u16,
     stopper: &Stopper,
 ) -> Result<Vec<Measured>, CommandError> {
-    let limit = match parameters.operations {
-        Some(count) => Limit::Operations(count),
-        None => parameters.plan(0, repetition).limit,
-    };
-    let progress = progress("bench", limit);
+    let plan = parameters.plan(0, repetition);
+    let progress = progress("bench", parameters.operations.map_or(plan.limit, Limit::Operations));
     if parameters.processes > 1 {
         return processes::measure(parameters, options, repetition, stopper, progress).await;
     }
-    Ok(vec![
-        Run::new(table, parameters.plan(0, repetition)).await?.measure(stopper, progress).await,
-    ])
+    Ok(vec![Run::new(table, plan).await?.measure(stopper, progress).await])
 }
 
 /// Returns a function that shows the progress of a run with this limit.

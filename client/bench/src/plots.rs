@@ -4,6 +4,7 @@ use std::error::Error;
 
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
+use quoit_cli::CommandError;
 
 use crate::results::{Interval, IntervalKind, Results};
 
@@ -22,16 +23,8 @@ const COLOURS: [RGBColor; 6] = [
 /// A line of a plot: its name, and its points. The first number of a point is the time in seconds.
 type Line = (&'static str, Vec<(f64, f64)>);
 
-/// Error for a plot that cannot be drawn. Nothing was written.
-#[derive(Debug, thiserror::Error)]
-#[error("the plot {title:?} cannot be drawn: {reason}")]
-pub(crate) struct PlotError {
-    title: String,
-    reason: String,
-}
-
 /// Draws the operations per second of each kind.
-pub(crate) fn throughput(results: &Results, title: &str) -> Result<String, PlotError> {
+pub(crate) fn throughput(results: &Results, title: &str) -> Result<String, CommandError> {
     let series = whole_intervals(results);
     let line = |name: &'static str| {
         // An interval without operations is a stall, and appears as zero.
@@ -44,11 +37,12 @@ pub(crate) fn throughput(results: &Results, title: &str) -> Result<String, PlotE
     };
     let lines: Vec<Line> = results.kinds.iter().map(|kind| line(kind.name)).collect();
     let most = values(&lines).fold(1.0, f64::max) * 1.1;
-    plot(format!("{title}: operations per second"), results.seconds, 0.0..most, &lines)
+    let title = format!("{title}: operations per second");
+    draw(&title, results.seconds, 0.0..most, &lines).map_err(|error| not_drawn(&title, &*error))
 }
 
 /// Draws percentiles of all operations together.
-pub(crate) fn latency(results: &Results, title: &str) -> Result<String, PlotError> {
+pub(crate) fn latency(results: &Results, title: &str) -> Result<String, CommandError> {
     type Take = fn(&IntervalKind) -> u64;
     let takes: [(&str, Take); 5] = [
         ("p50", |kind| kind.summary.p50_us),
@@ -70,7 +64,8 @@ pub(crate) fn latency(results: &Results, title: &str) -> Result<String, PlotErro
     let least = values(&lines).fold(1e3, f64::min) * 0.8;
     let most = values(&lines).fold(least, f64::max) * 1.25;
     let range = (least..most).log_scale();
-    plot(format!("{title}: latency in milliseconds"), results.seconds, range, &lines)
+    let title = format!("{title}: latency in milliseconds");
+    draw(&title, results.seconds, range, &lines).map_err(|error| not_drawn(&title, &*error))
 }
 
 /// Returns the intervals without the last one, if that one is too short for a meaningful rate.
@@ -92,30 +87,17 @@ fn values(lines: &[Line]) -> impl Iterator<Item = f64> {
     lines.iter().flat_map(|(_, points)| points.iter().map(|(_, value)| *value))
 }
 
-fn plot<Y>(title: String, seconds: f64, range: Y, lines: &[Line]) -> Result<String, PlotError>
+fn not_drawn(title: &str, error: &dyn Error) -> CommandError {
+    CommandError::NotDone(format!("the plot {title:?} cannot be drawn: {error}"))
+}
+
+fn draw<Y>(title: &str, seconds: f64, range: Y, lines: &[Line]) -> Result<String, Box<dyn Error>>
 where
     Y: AsRangedCoord<Value = f64>,
     Y::CoordDescType: Ranged<ValueType = f64> + ValueFormatter<f64>,
 {
     let mut text = String::new();
-    match draw(&mut text, &title, seconds, range, lines) {
-        Ok(()) => Ok(text),
-        Err(error) => Err(PlotError { reason: error.to_string(), title }),
-    }
-}
-
-fn draw<Y>(
-    text: &mut String,
-    title: &str,
-    seconds: f64,
-    range: Y,
-    lines: &[Line],
-) -> Result<(), Box<dyn Error>>
-where
-    Y: AsRangedCoord<Value = f64>,
-    Y::CoordDescType: Ranged<ValueType = f64> + ValueFormatter<f64>,
-{
-    let root = SVGBackend::with_string(text, SIZE).into_drawing_area();
+    let root = SVGBackend::with_string(&mut text, SIZE).into_drawing_area();
     root.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&root)
         .caption(title, FONT)
@@ -139,7 +121,10 @@ where
         .label_font(FONT)
         .draw()?;
     root.present()?;
-    Ok(())
+    // The chart and its area borrow the text.
+    drop(chart);
+    drop(root);
+    Ok(text)
 }
 
 #[cfg(test)]

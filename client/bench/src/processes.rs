@@ -10,6 +10,7 @@ use quoit_cli::{CommandError, ConnectionOptions};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use crate::measured::{Measured, Tally};
 use crate::parameters::Parameters;
@@ -54,14 +55,10 @@ pub(crate) async fn measure(
     let count = workers.len();
     // Each worker reports its progress a few times a second, so the channel is never full.
     let (sender, mut receiver) = mpsc::channel(64);
-    let tasks: Vec<_> = workers
-        .into_iter()
-        .enumerate()
-        .map(|(number, worker)| {
-            let forwarding = forward_messages(worker, number, stopper.clone(), sender.clone());
-            AbortOnDrop(tokio::spawn(forwarding))
-        })
-        .collect();
+    let mut tasks = JoinSet::new();
+    for (number, worker) in workers.into_iter().enumerate() {
+        tasks.spawn(forward_messages(worker, number, stopper.clone(), sender.clone()));
+    }
     // The tasks have their own senders, so the channel closes when the last worker has ended.
     drop(sender);
     let mut tallies = vec![Tally::default(); count];
@@ -83,15 +80,6 @@ pub(crate) async fn measure(
     drop(tasks);
     assert_eq!(measured.len(), count, "a worker ends with a measurement or an error");
     Ok(measured)
-}
-
-/// A task that is aborted when this value is dropped.
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// The number of a worker, and its message.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Serialize};
 
 use crate::measured::{Measured, PackedHistogram, UnpackError, histogram};
 use crate::shares::Shares;
 use crate::tracking::Lag;
-use crate::workload::Kind;
 
 /// Name of the entry that combines all kinds of operations.
 pub(crate) const ALL: &str = "all";
@@ -75,8 +75,8 @@ pub(crate) struct IntervalKind {
     pub(crate) latencies: PackedHistogram,
 }
 
-/// Number of operations, and their latencies.
-#[derive(Debug, Clone, Copy, PartialEq)]
+/// Number of operations, and their latencies. `result.json` contains them under the names of these fields.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) done: u64,
     pub(crate) mean_us: f64,
@@ -141,32 +141,25 @@ impl Results {
     pub(crate) fn errors(&self) -> BTreeMap<String, u64> {
         let mut errors = BTreeMap::new();
         for kind in self.kinds.iter().filter(|kind| kind.name != ALL) {
-            for (reason, count) in kind.failed.iter().chain(&kind.unknown) {
-                *errors.entry(reason.clone()).or_default() += count;
-            }
+            add_counts(&mut errors, &kind.failed);
+            add_counts(&mut errors, &kind.unknown);
         }
         errors
     }
 }
 
 fn kinds(parts: &[Measured]) -> Result<Vec<KindResults>, UnpackError> {
-    let mut kinds = Vec::new();
+    let mut kinds = BTreeMap::new();
     let mut all = KindResults::new(ALL);
-    for kind in Kind::ALL {
-        let mut results = KindResults::new(kind.name());
-        let measured: Vec<_> = parts.iter().filter_map(|part| part.kinds.get(&kind)).collect();
-        for part in &measured {
-            part.latencies.add_to(&mut results.latencies)?;
-            add_counts(&mut results.failed, &part.failed);
-            add_counts(&mut results.unknown, &part.unknown);
-        }
-        if !measured.is_empty() {
-            all.latencies.add(&results.latencies).expect("they have the same bounds");
-            add_counts(&mut all.failed, &results.failed);
-            add_counts(&mut all.unknown, &results.unknown);
-            kinds.push(results);
+    for (kind, measured) in parts.iter().flat_map(|part| &part.kinds) {
+        let own = kinds.entry(kind).or_insert_with(|| KindResults::new(kind.name()));
+        for sum in [own, &mut all] {
+            measured.latencies.add_to(&mut sum.latencies)?;
+            add_counts(&mut sum.failed, &measured.failed);
+            add_counts(&mut sum.unknown, &measured.unknown);
         }
     }
+    let mut kinds = Vec::from_iter(kinds.into_values());
     if kinds.len() > 1 {
         kinds.push(all);
     }
@@ -204,15 +197,13 @@ fn series(
             errors: measured.iter().map(|part| part.errors).sum(),
         };
         let mut all = histogram();
-        for kind in Kind::ALL {
-            let mut latencies = histogram();
-            for packed in measured.iter().filter_map(|part| part.kinds.get(&kind)) {
-                packed.add_to(&mut latencies)?;
-            }
-            if !latencies.is_empty() {
-                all.add(&latencies).expect("they have the same bounds");
-                interval.kinds.push(IntervalKind::new(kind.name(), &latencies));
-            }
+        let mut kinds = BTreeMap::new();
+        for (kind, packed) in measured.iter().flat_map(|part| &part.kinds) {
+            packed.add_to(kinds.entry(kind).or_insert_with(histogram))?;
+        }
+        for (kind, latencies) in kinds {
+            all.add(&latencies).expect("they have the same bounds");
+            interval.kinds.push(IntervalKind::new(kind.name(), &latencies));
         }
         if interval.kinds.len() > 1 {
             interval.kinds.push(IntervalKind::new(ALL, &all));
@@ -232,6 +223,7 @@ impl IntervalKind {
 pub(crate) mod tests {
     use super::*;
     use crate::measured::{OperationCounts, OperationResult, Recorder, Times};
+    use crate::workload::Kind;
 
     const MS: u64 = 1_000_000;
 

@@ -31,13 +31,8 @@ const PACER_SLEEP_MAX: Duration = Duration::from_millis(50);
 /// backlog becomes empty during this sleep, an operation may start this much too late.
 const PACER_SLEEP_WHILE_WAITING: Duration = Duration::from_micros(500);
 
-/// A run that is ready to start.
+/// A run, with the state that all its slots share.
 pub(crate) struct Run {
-    shared: Shared,
-}
-
-/// The state that all slots share.
-struct Shared {
     plan: Plan,
     table: Store,
     keys: Keys,
@@ -55,20 +50,6 @@ struct OpenLoopState {
     backlog: Mutex<Backlog>,
     /// Has a permit for each operation in the backlog. Closed at the end of the run.
     waiting: Semaphore,
-    stopped: AtomicBool,
-}
-
-impl Shared {
-    fn recorder(&self) -> MutexGuard<'_, Recorder> {
-        self.recorder.lock().expect("nobody panics while recording")
-    }
-
-    fn stop(&self) {
-        self.is_stopped.store(true, Ordering::Relaxed);
-        if let Some(open) = &self.open {
-            open.stopped.store(true, Ordering::Relaxed);
-        }
-    }
 }
 
 impl OpenLoopState {
@@ -88,10 +69,10 @@ impl Run {
             let seed = plan.seed ^ plan.keys.worker.rotate_right(8);
             let backlog = Backlog::new(&open_loop, seed, measured_from_ns, ends_at_ns);
             let waiting = Semaphore::new(0);
-            OpenLoopState { backlog: Mutex::new(backlog), waiting, stopped: AtomicBool::new(false) }
+            OpenLoopState { backlog: Mutex::new(backlog), waiting }
         });
         let recorder = Recorder::new(measured_from_ns, plan.interval_ms * 1_000_000);
-        let shared = Shared {
+        Ok(Self {
             keys: Keys::new(plan.keys),
             plan,
             table: table.clone(),
@@ -99,8 +80,7 @@ impl Run {
             is_stopped: AtomicBool::new(false),
             recorder: Mutex::new(recorder),
             open,
-        };
-        Ok(Self { shared })
+        })
     }
 
     /// Runs until the end of the measurement or until it is stopped, and reports the results so far at intervals.
@@ -109,20 +89,20 @@ impl Run {
         stopper: &Stopper,
         progress: impl FnMut(Tally) + Send + 'static,
     ) -> Measured {
-        let shared = Arc::new(self.shared);
+        let run = Arc::new(self);
         let clock = Clock { started: Instant::now() };
         // The pacer needs a thread of its own: the runtime's timers have a resolution of a millisecond, which
         // is too coarse for a schedule.
-        let pacer = shared.open.is_some().then(|| {
-            let shared = Arc::clone(&shared);
-            tokio::task::spawn_blocking(move || run_pacer(&shared, clock))
+        let pacer = run.open.is_some().then(|| {
+            let run = Arc::clone(&run);
+            tokio::task::spawn_blocking(move || run_pacer(&run, clock))
         });
-        let stop_pacer = StopPacer(Arc::clone(&shared));
-        let slots: Vec<_> = (0..shared.plan.in_flight)
-            .map(|slot| tokio::spawn(run_slot(Arc::clone(&shared), clock, slot)))
+        let stop_pacer = StopPacer(Arc::clone(&run));
+        let slots: Vec<_> = (0..run.plan.in_flight)
+            .map(|slot| tokio::spawn(run_slot(Arc::clone(&run), clock, slot)))
             .collect();
-        let watcher = tokio::spawn(watch(Arc::clone(&shared), clock, progress));
-        let (stopped, stopping) = (stopper.clone(), Arc::clone(&shared));
+        let watcher = tokio::spawn(watch(Arc::clone(&run), clock, progress));
+        let (stopped, stopping) = (stopper.clone(), Arc::clone(&run));
         let stopping = tokio::spawn(async move {
             stopped.stopped().await;
             stopping.stop();
@@ -141,12 +121,20 @@ impl Run {
         // Wait until the watcher has ended, because it removes the progress bar, which must be gone before
         // results are printed.
         let _ = watcher.await;
-        let (refused, left) = shared.open.as_ref().map_or((0, 0), |open| {
+        let (refused, left) = run.open.as_ref().map_or((0, 0), |open| {
             let backlog = open.backlog();
             (backlog.refused(), backlog.left())
         });
-        let recorder = std::mem::replace(&mut *shared.recorder(), Recorder::new(0, 1));
+        let recorder = std::mem::replace(&mut *run.recorder(), Recorder::new(0, 1));
         Measured { done_by_slot, ..recorder.finish(ended_ns, refused, left) }
+    }
+
+    fn recorder(&self) -> MutexGuard<'_, Recorder> {
+        self.recorder.lock().expect("nobody panics while recording")
+    }
+
+    fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
     }
 }
 
@@ -163,20 +151,18 @@ impl Clock {
 }
 
 /// Stops the pacer thread when this value is dropped, even if the run is cancelled.
-struct StopPacer(Arc<Shared>);
+struct StopPacer(Arc<Run>);
 
 impl Drop for StopPacer {
     fn drop(&mut self) {
-        if let Some(open) = &self.0.open {
-            open.stopped.store(true, Ordering::Relaxed);
-        }
+        self.0.stop();
     }
 }
 
 /// The pacer thread: adds operations to the backlog when they are due, until the end of the schedule.
-fn run_pacer(shared: &Shared, clock: Clock) {
-    let Some(open) = &shared.open else { return };
-    while !open.stopped.load(Ordering::Relaxed) {
+fn run_pacer(run: &Run, clock: Clock) {
+    let Some(open) = &run.open else { return };
+    while !run.is_stopped.load(Ordering::Relaxed) {
         let due = open.backlog().advance(clock.now_ns());
         if due.added > 0 {
             open.waiting.add_permits(due.added);
@@ -193,35 +179,35 @@ fn run_pacer(shared: &Shared, clock: Clock) {
     open.waiting.close();
 }
 
-async fn watch(shared: Arc<Shared>, clock: Clock, mut progress: impl FnMut(Tally)) {
+async fn watch(run: Arc<Run>, clock: Clock, mut progress: impl FnMut(Tally)) {
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
-        let tally = shared.recorder().tally(clock.now_ns());
+        let tally = run.recorder().tally(clock.now_ns());
         progress(tally);
     }
 }
 
 /// Carries out operations until the run is over. Returns how many were done in the measurement.
-async fn run_slot(shared: Arc<Shared>, clock: Clock, slot: usize) -> u64 {
+async fn run_slot(run: Arc<Run>, clock: Clock, slot: usize) -> u64 {
     let mut done = 0;
-    let mut random = Random::new(shared.plan.seed, slot_stream(&shared.plan, slot));
-    while let Some(begun) = next_start(&shared, clock).await {
-        let (kind, operation) = match shared.plan.task {
+    let mut random = Random::new(run.plan.seed, slot_stream(&run.plan, slot));
+    while let Some(begun) = next_start(&run, clock).await {
+        let (kind, operation) = match run.plan.task {
             Task::Load => {
-                let values = shared.plan.values;
-                let operation = Operation::load(&shared.keys, begun.number, values, &mut random);
+                let values = run.plan.values;
+                let operation = Operation::load(&run.keys, begun.number, values, &mut random);
                 (Kind::Insert, operation)
             }
             Task::Workload(workload) => {
-                Operation::draw(workload, &shared.keys, shared.plan.values, &mut random)
+                Operation::draw(workload, &run.keys, run.plan.values, &mut random)
             }
         };
         // The value already exists here, so creating it does not count as latency in a closed loop.
         let started_ns = clock.now_ns();
         let intended_ns = begun.intended_ns.unwrap_or(started_ns);
-        let ended = operation.perform(&shared.table, &shared.keys).await;
+        let ended = operation.perform(&run.table, &run.keys).await;
         let times = Times { intended_ns, started_ns, ended_ns: clock.now_ns() };
-        done += u64::from(shared.recorder().record(kind, times, ended));
+        done += u64::from(run.recorder().record(kind, times, ended));
         if begun.intended_ns.is_none() && !matches!(ended, OperationResult::Done(_)) {
             tokio::time::sleep(PAUSE_AFTER_ERROR).await;
         }
@@ -242,23 +228,23 @@ struct OperationStart {
 }
 
 /// Waits until the next operation may begin; `None` when the run is over.
-async fn next_start(shared: &Shared, clock: Clock) -> Option<OperationStart> {
-    if shared.is_stopped.load(Ordering::Relaxed) {
+async fn next_start(run: &Run, clock: Clock) -> Option<OperationStart> {
+    if run.is_stopped.load(Ordering::Relaxed) {
         return None;
     }
-    let intended_ns = match &shared.open {
+    let intended_ns = match &run.open {
         Some(open) => {
             open.waiting.acquire().await.ok()?.forget();
             Some(open.backlog().take().expect("there is a permit for each that waits"))
         }
         None => None,
     };
-    let number = shared.begun.fetch_add(1, Ordering::Relaxed);
+    let number = run.begun.fetch_add(1, Ordering::Relaxed);
     // An open loop does not end here: the pacer closes the semaphore at the end of the schedule.
-    let is_over = match shared.plan.limit {
+    let is_over = match run.plan.limit {
         Limit::Operations(count) => number >= count,
         Limit::Seconds { .. } => {
-            let ends_at_ns = shared.plan.limit.bounds_ns().1;
+            let ends_at_ns = run.plan.limit.bounds_ns().1;
             intended_ns.is_none() && ends_at_ns.is_some_and(|end_ns| clock.now_ns() >= end_ns)
         }
     };

@@ -1,7 +1,5 @@
 //! What a benchmark measures: a table of a Quoit cluster, or a table behind any endpoint of the DynamoDB API.
 
-use std::sync::Arc;
-
 use quoit_cli::{CommandError, ConnectionOptions, command, default_table_options, note};
 use quoit_client::{Client, Key, Level, Table, TableError, TableOptions, Value};
 use serde::{Deserialize, Serialize};
@@ -25,7 +23,7 @@ pub enum Api {
 /// The servers of a benchmark.
 pub(crate) enum Servers {
     Quoit(Client),
-    Dynamodb(Arc<Endpoints>),
+    Dynamodb(ItemTable),
 }
 
 /// The table of a benchmark.
@@ -43,7 +41,8 @@ impl Servers {
         Ok(match parameters.api {
             Api::Quoit => Self::Quoit(options.connect().await?),
             Api::Dynamodb => {
-                Self::Dynamodb(Arc::new(Endpoints::new(&parameters.endpoints, options.timeout_ms)?))
+                let endpoints = Endpoints::new(&parameters.endpoints, options.timeout_ms)?;
+                Self::Dynamodb(ItemTable::new(endpoints, &parameters.table))
             }
         })
     }
@@ -58,8 +57,8 @@ impl Servers {
                 let table = prepare_table(client, parameters).await?;
                 Ok(Environment::of_cluster(client, &table))
             }
-            Self::Dynamodb(endpoints) => {
-                ItemTable::new(endpoints, &parameters.table).prepare(parameters.workload).await?;
+            Self::Dynamodb(table) => {
+                table.prepare(parameters.workload).await?;
                 Ok(Environment::of_machine())
             }
         }
@@ -69,9 +68,7 @@ impl Servers {
     pub(crate) async fn store(&self, parameters: &Parameters) -> Result<Store, CommandError> {
         let client = match self {
             Self::Quoit(client) => client,
-            Self::Dynamodb(endpoints) => {
-                return Ok(Store::Dynamodb(ItemTable::new(endpoints, &parameters.table)));
-            }
+            Self::Dynamodb(table) => return Ok(Store::Dynamodb(table.clone())),
         };
         let level = |text: &Option<String>| {
             let parsed = text.as_deref().map(str::parse::<Level>).transpose();

@@ -43,7 +43,7 @@ pub enum Workload {
     F,
 }
 
-/// A kind of operation. Results are reported separately for each kind.
+/// A kind of operation. Results are reported separately for each kind, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
@@ -66,18 +66,6 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// All kinds, in the order of reports.
-    pub(crate) const ALL: [Self; 8] = [
-        Self::Get,
-        Self::Put,
-        Self::Insert,
-        Self::Scan,
-        Self::ReadModifyWrite,
-        Self::Add,
-        Self::Cas,
-        Self::Transaction,
-    ];
-
     /// Returns the name for reports and files.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -95,21 +83,8 @@ impl Kind {
 
 impl Workload {
     /// Returns the value of `--workload` that selects this workload.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Put => "put",
-            Self::Get => "get",
-            Self::Add => "add",
-            Self::Cas => "cas",
-            Self::Update => "update",
-            Self::Transact => "transact",
-            Self::A => "a",
-            Self::B => "b",
-            Self::C => "c",
-            Self::D => "d",
-            Self::E => "e",
-            Self::F => "f",
-        }
+    pub(crate) fn name(self) -> String {
+        name_of(self)
     }
 
     /// Returns the percentage of each kind of operation.
@@ -195,6 +170,11 @@ impl Workload {
             Self::Put | Self::Get | Self::A | Self::B | Self::C | Self::D | Self::E => true,
         }
     }
+}
+
+/// Returns the word that selects a value on the command line.
+pub(crate) fn name_of(value: impl clap::ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
 #[cfg(test)]
