@@ -15,6 +15,7 @@ mod partition;
 mod power;
 mod process;
 mod replication;
+mod scene;
 mod selection;
 mod sequence;
 pub(crate) mod split;
@@ -23,8 +24,7 @@ mod upgrade;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use fastrand::Rng;
-use quoit_client::{Client, Level, Table};
+use quoit_client::{Level, Table};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::{Cluster, ClusterError, DIRECTORIES, DiskFaults, LOSS_PERCENT_MAX};
@@ -34,6 +34,7 @@ use crate::relay::Counts;
 use self::catalog::Fault;
 pub(crate) use self::catalog::Nemesis;
 pub(crate) use self::replication::HIGH as REPLICATION_HIGH;
+pub(crate) use self::scene::Scene;
 use self::selection::{names, shuffled, some_of};
 use self::sequence::Loss;
 pub(crate) use self::split::SHARDS_MAX;
@@ -55,6 +56,7 @@ const COPY_AGE_MIN: Duration = Duration::from_secs(20);
 const NOTICE: Duration = Duration::from_secs(12);
 
 /// The faults of a test, and what its workload allows.
+#[derive(Debug)]
 pub(crate) struct Course {
     pub(crate) nemesis: Nemesis,
     /// The name of the workload's table.
@@ -70,6 +72,7 @@ pub(crate) struct Course {
 /// What the nemesis remembers from one fault to the next.
 #[derive(Debug)]
 struct State {
+    course: Course,
     /// The only node whose disk is ever damaged or replaced by an older copy. A second one could hold
     /// the only other copy of an acknowledged write.
     victim: usize,
@@ -77,14 +80,7 @@ struct State {
     copy: Option<(PathBuf, Instant)>,
     /// Clocks to change again and again while the current fault lasts.
     strobes: Vec<clock::Strobe>,
-    /// Whether acknowledged writes survive the loss of one node.
-    survives_loss: bool,
-    /// Whether the workload has transactions.
-    has_transactions: bool,
-    /// The level of all requests.
-    level: Level,
-    /// The name of the workload's table, and whether its N was raised.
-    table: &'static str,
+    /// Whether the N of the workload's table was raised.
     is_replication_high: bool,
     /// The table that shows when requests succeed at new addresses; `None` if addresses cannot change.
     probe: Option<Table>,
@@ -96,68 +92,64 @@ struct State {
 /// # Errors
 /// [`ClusterError`] if a fault cannot be caused, or the cluster does not recover from one.
 pub(crate) async fn run(
-    Course { nemesis, table, survives_loss, has_transactions, level }: Course,
-    cluster: &mut Cluster,
-    client: &Client,
+    scene: &mut Scene<'_>,
+    course: Course,
     until: Instant,
-    recorder: &Recorder,
-    random: &mut Rng,
 ) -> Result<(), ClusterError> {
+    let nemesis = course.nemesis;
     let mut relayed = Counts::default();
-    let victim = random.usize(..cluster.nodes.len());
-    let probe = match cluster.network.has_names() {
-        true => Some(addresses::prepare(cluster, client).await?),
+    let victim = scene.random.usize(..scene.cluster.nodes.len());
+    let probe = match scene.cluster.network.has_names() {
+        true => Some(addresses::prepare(scene.cluster, scene.client).await?),
         false => None,
     };
     let mut state = State {
+        course,
         victim,
         copy: None,
         strobes: Vec::new(),
-        survives_loss,
-        has_transactions,
-        level,
-        table,
         is_replication_high: false,
         probe,
     };
     if nemesis.changes_members() {
-        cluster.revoke_a_client().await?;
+        scene.cluster.revoke_a_client().await?;
     }
     loop {
-        let gap = Duration::from_millis(random.u64(GAP_MS));
+        let gap = Duration::from_millis(scene.random.u64(GAP_MS));
         sleep_until((Instant::now() + gap).min(until)).await;
         if Instant::now() >= until {
             return Ok(());
         }
-        let faults = nemesis.draw(random);
+        let faults = nemesis.draw(scene.random);
         let mut descriptions = Vec::new();
         for fault in &faults {
-            descriptions.push(begin(*fault, cluster, client, &mut state, recorder, random).await?);
+            descriptions.push(begin(scene, *fault, &mut state).await?);
         }
         if faults.is_empty() {
             continue;
         }
-        recorder.nemesis("start", &descriptions.join(" and "), &descriptions.join(" and "));
-        recorder.clocks(&cluster.clock_offsets());
-        hold(cluster, &mut state, recorder, random, &faults).await?;
-        recorder.nemesis("stop", &descriptions.join(" and "), "healed, recovering");
+        let description = descriptions.join(" and ");
+        scene.recorder.fault_begins(&description);
+        scene.recorder.clocks(&scene.cluster.clock_offsets());
+        hold(scene, &mut state, &faults).await?;
+        scene.recorder.nemesis("stop", &description, "healed, recovering");
         // After a failed sync a file may look written although its bytes never reached the disk. Only a
         // power cut shows that.
-        if let Some(description) = power::end_failures(cluster, random).await {
-            recorder.nemesis("cut", &description, "healed, recovering");
+        if let Some(description) = power::end_failures(scene.cluster, scene.random).await {
+            scene.recorder.nemesis("cut", &description, "healed, recovering");
         }
-        heal_all(cluster).await?;
+        heal_all(scene.cluster).await?;
         if nemesis.changes_members() {
-            cluster.finish_changes(client).await?;
+            scene.cluster.finish_changes(scene.client).await?;
         }
-        record_changes(cluster, &mut relayed, recorder);
+        record_changes(scene.cluster, &mut relayed, scene.recorder);
         if faults.iter().any(|fault| fault.must_be_recovered()) {
-            cluster.wait_until_recovered(client).await?;
+            scene.cluster.wait_until_recovered(scene.client).await?;
         }
         if nemesis.changes_members() {
-            cluster.check_revocation().await?;
+            scene.cluster.check_revocation().await?;
         }
-        recorder.nemesis("recovered", "", "");
+        scene.recorder.nemesis("recovered", "", "");
     }
 }
 
@@ -171,10 +163,8 @@ pub(crate) async fn cut_datacenter(
 
 /// Waits for the duration of the faults.
 async fn hold(
-    cluster: &mut Cluster,
+    scene: &mut Scene<'_>,
     state: &mut State,
-    recorder: &Recorder,
-    random: &mut Rng,
     faults: &[Fault],
 ) -> Result<(), ClusterError> {
     let hold = match faults {
@@ -194,10 +184,10 @@ async fn hold(
         ] => HOLD_SHORT_MS,
         _ => HOLD_MS,
     };
-    let time = Duration::from_millis(random.u64(hold));
+    let time = Duration::from_millis(scene.random.u64(hold));
     match std::mem::take(&mut state.strobes).as_slice() {
         [] => sleep(time).await,
-        strobes => clock::strobe(strobes, time, cluster, recorder, random).await?,
+        strobes => clock::strobe(scene, strobes, time).await?,
     }
     Ok(())
 }
@@ -214,13 +204,12 @@ fn record_changes(cluster: &Cluster, known: &mut Counts, recorder: &Recorder) {
 
 /// Causes a fault and returns its description.
 async fn begin(
+    scene: &mut Scene<'_>,
     fault: Fault,
-    cluster: &mut Cluster,
-    client: &Client,
     state: &mut State,
-    recorder: &Recorder,
-    random: &mut Rng,
 ) -> Result<String, ClusterError> {
+    let Course { table, survives_loss, has_transactions, level, .. } = state.course;
+    let Scene { cluster, random, .. } = scene;
     let count = cluster.nodes.len();
     let one = random.usize(..count);
     Ok(match fault {
@@ -259,25 +248,18 @@ async fn begin(
         }
         Fault::KillAll => process::kill(cluster, &(0..count).collect::<Vec<_>>()).await,
         Fault::Pause => process::pause(cluster, one),
-        Fault::Rolling => process::restart_in_turn(cluster, recorder, random).await?,
+        Fault::Rolling => process::restart_in_turn(scene).await?,
         Fault::MoveOne | Fault::MoveAll => match &state.probe {
             Some(probe) => {
-                addresses::restart_elsewhere(
-                    cluster,
-                    probe,
-                    fault == Fault::MoveAll,
-                    recorder,
-                    random,
-                )
-                .await?
+                addresses::restart_elsewhere(scene, probe, fault == Fault::MoveAll).await?
             }
             None => process::kill(cluster, &[one]).await,
         },
         Fault::ChangeReplication => {
             let is_high = &mut state.is_replication_high;
-            replication::change(cluster, client, state.table, is_high, recorder, random).await?
+            replication::change(scene, table, is_high).await?
         }
-        Fault::Split => split::double(cluster, client, recorder, random).await?,
+        Fault::Split => split::double(scene).await?,
         Fault::Clock => clock::set(cluster, random).await?,
         Fault::ClockJump => clock::jump(cluster, random)?,
         Fault::ClockStrobe => {
@@ -290,7 +272,7 @@ async fn begin(
             format!("the disk of {} is full ({bytes} bytes)", names(&[one]))
         }
         Fault::Wipe => process::lose_disk(cluster, one).await?,
-        Fault::Restore => restore(cluster, client, state).await?,
+        Fault::Restore => restore(scene, state).await?,
         Fault::Corrupt => {
             cluster.nodes[state.victim].kill().await;
             cluster.nodes[state.victim].was_damaged = true;
@@ -301,74 +283,53 @@ async fn begin(
         Fault::SlowSync => power::slow_syncs(cluster, random),
         Fault::FailSync => power::fail_syncs(cluster, random),
         Fault::FailDisk => power::fail_calls(cluster, one, random),
-        Fault::CutOne => power::cut(cluster, &[one], recorder, random).await?,
+        Fault::CutOne => power::cut(scene, &[one]).await?,
         Fault::CutSome => {
             let some = some_of(count, random);
-            power::cut(cluster, &some, recorder, random).await?
+            power::cut(scene, &some).await?
         }
-        Fault::CutAll => {
-            power::cut(cluster, &(0..count).collect::<Vec<_>>(), recorder, random).await?
-        }
-        Fault::Blink => power::blink(cluster, one, recorder, random).await?,
-        Fault::LastCopyWiped => {
-            sequence::last_copy(cluster, one, Loss::Wiped, recorder, random).await?
-        }
-        Fault::LastCopyDamaged => {
-            sequence::last_copy(cluster, state.victim, Loss::Damaged, recorder, random).await?
-        }
-        Fault::FrozenHints => sequence::frozen_hints(cluster, recorder, random).await?,
-        Fault::ChangeMembers => {
-            members::change(cluster, state.survives_loss, recorder, random).await?
-        }
-        Fault::GrowAndShrink => members::grow_and_shrink(cluster, client, recorder, random).await?,
+        Fault::CutAll => power::cut(scene, &(0..count).collect::<Vec<_>>()).await?,
+        Fault::Blink => power::blink(scene, one).await?,
+        Fault::LastCopyWiped => sequence::last_copy(scene, one, Loss::Wiped).await?,
+        Fault::LastCopyDamaged => sequence::last_copy(scene, state.victim, Loss::Damaged).await?,
+        Fault::FrozenHints => sequence::frozen_hints(scene).await?,
+        Fault::ChangeMembers => members::change(scene, survives_loss).await?,
+        Fault::GrowAndShrink => members::grow_and_shrink(scene).await?,
         Fault::BurnDatacenter => {
             let datacenter = random.usize(cluster.datacenters.all());
-            members::burn_datacenter(cluster, client, datacenter, recorder).await?
+            members::burn_datacenter(scene, datacenter).await?
         }
-        Fault::JoinDatacenter => datacenters::join(cluster, client, recorder, random).await?,
-        Fault::LoseDatacenter => datacenters::lose(cluster, client, state.level, recorder).await?,
-        Fault::HangDisk => hang::hang(cluster, client, one, state.level, recorder, random).await?,
+        Fault::JoinDatacenter => datacenters::join(scene).await?,
+        Fault::LoseDatacenter => datacenters::lose(scene, level).await?,
+        Fault::HangDisk => hang::hang(scene, one, level).await?,
         Fault::FailDirectory | Fault::FailDirectoryAndCut => {
             let story = directories::Story {
                 at: one,
                 disk: random.u8(..DIRECTORIES).into(),
                 cuts_power: fault == Fault::FailDirectoryAndCut,
-                replaces: state.survives_loss && random.bool(),
-                level: state.level,
+                replaces: survives_loss && random.bool(),
+                level,
             };
-            story.play(cluster, client, recorder, random).await?
+            story.play(scene).await?
         }
         Fault::Upgrade => {
-            let transacted = state.has_transactions.then_some(state.table);
-            upgrade::upgrade_in_turn(cluster, client, transacted, recorder).await?
+            let transacted = has_transactions.then_some(table);
+            upgrade::upgrade_in_turn(scene, transacted).await?
         }
-        Fault::Leap => age::leap(cluster, client, state.victim, recorder, random).await?,
+        Fault::Leap => age::leap(scene, state.victim).await?,
     })
 }
 
 /// Copies the victim's disk at the first call and restores that copy at the next.
-async fn restore(
-    cluster: &mut Cluster,
-    client: &Client,
-    state: &mut State,
-) -> Result<String, ClusterError> {
+async fn restore(scene: &mut Scene<'_>, state: &mut State) -> Result<String, ClusterError> {
     let at = state.victim;
-    let data = cluster.nodes[at].data();
     let Some((copy, made)) = state.copy.take() else {
-        let copy = cluster.nodes[at].directory.join("copy");
-        cluster.nodes[at].kill().await;
-        disk::wipe(&copy)?;
-        disk::copy(&data, &copy)?;
-        cluster.start(at)?;
-        cluster.wait_until_recovered(client).await?;
+        let copy = process::copy_disk(scene, at).await?;
         state.copy = Some((copy, Instant::now()));
         return Ok(format!("{} was copied while it was stopped", names(&[at])));
     };
     sleep_until(made + COPY_AGE_MIN).await;
-    cluster.nodes[at].kill().await;
-    disk::wipe(&data)?;
-    disk::copy(&copy, &data)?;
-    cluster.start(at)?;
+    process::restore_disk(scene.cluster, at, &copy).await?;
     let age = made.elapsed().as_secs();
     Ok(format!("{} has its disk of {age} s ago", names(&[at])))
 }

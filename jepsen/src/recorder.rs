@@ -95,6 +95,11 @@ impl Recorder {
         fault.clone_into(&mut self.inner.lock().unwrap_or_else(PoisonError::into_inner).fault);
     }
 
+    /// Adds the line with which a fault begins, or a step of a fault.
+    pub(crate) fn fault_begins(&self, description: &str) {
+        self.nemesis("start", description, description);
+    }
+
     /// Adds a line with the offsets of the nodes' clocks, in milliseconds, if they have changed.
     pub(crate) fn clocks(&self, offsets_ms: &[i64]) {
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);

@@ -20,7 +20,7 @@ use crate::checker::{self, AVAILABLE};
 use crate::cluster::{Api, Cluster, ClusterError, ClusterOptions, NetworkKind, Program};
 use crate::datacenters::Datacenters;
 use crate::history::{Kind, Operation, Process, REFUSED, not_met};
-use crate::nemesis::{self, Nemesis};
+use crate::nemesis::{self, Nemesis, Scene};
 use crate::observers::{Observers, Setting, initial_tracking};
 use crate::recorder::{Details, Recorder};
 use crate::sdk::Sdk;
@@ -151,7 +151,7 @@ pub(crate) async fn run(
     let workers = start_workers(options, connections, &plan, &recorder, &stopping);
     let progress = tokio::spawn(show_progress(recorder.clone(), options.clone()));
 
-    let mut random = Rng::with_seed(options.seed ^ 0x6e65_6d65);
+    let random = &mut Rng::with_seed(options.seed ^ 0x6e65_6d65);
     let until = Instant::now() + options.time;
     let (mut interrupted, mut has_found) = (false, false);
     let course = nemesis::Course {
@@ -161,8 +161,9 @@ pub(crate) async fn run(
         has_transactions: options.workload.has_transactions(),
         level: options.levels.unwrap_or(Level::Quorum),
     };
+    let mut scene = Scene { cluster: &mut cluster, client: &client, recorder: &recorder, random };
     let mut disturbed = tokio::select! {
-        end = nemesis::run(course, &mut cluster, &client, until, &recorder, &mut random) => end,
+        end = nemesis::run(&mut scene, course, until) => end,
         _ = interrupt.wait_for(|stop| *stop) => { interrupted = true; Ok(()) }
         () = wait_for_anomaly(options, &recorder) => { has_found = true; Ok(()) }
     };

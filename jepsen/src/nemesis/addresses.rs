@@ -7,10 +7,9 @@ use futures_util::future::join_all;
 use quoit_client::{Client, Context, Level, Table, TableOptions};
 use tokio::time::{Instant, sleep};
 
-use super::process;
 use super::selection::{names, shuffled};
+use super::{Scene, process};
 use crate::cluster::{Cluster, ClusterError, PLACES, READY_TIMEOUT};
-use crate::recorder::Recorder;
 
 /// The table in which the time until requests succeed is measured. No workload uses it.
 const TABLE: &str = "addresses";
@@ -38,36 +37,34 @@ pub(super) async fn prepare(cluster: &Cluster, client: &Client) -> Result<Table,
 /// until quorum requests succeed. `table` is from [`prepare`], so its client was connected before and must find the nodes
 /// again by itself.
 pub(super) async fn restart_elsewhere(
-    cluster: &mut Cluster,
+    scene: &mut Scene<'_>,
     table: &Table,
     is_all: bool,
-    recorder: &Recorder,
-    random: &mut Rng,
 ) -> Result<String, ClusterError> {
-    let count = cluster.nodes.len();
-    let is_swap = count > 1 && random.bool();
-    let mut moving = shuffled(count, random);
+    let count = scene.cluster.nodes.len();
+    let is_swap = count > 1 && scene.random.bool();
+    let mut moving = shuffled(count, scene.random);
     if !is_all {
         moving.truncate(if is_swap { 2 } else { 1 });
     }
-    let places = draw_places(cluster.network.places(), &moving, is_swap, random);
+    let places = draw_places(scene.cluster.network.places(), &moving, is_swap, scene.random);
     moving.sort_unstable();
     let kind = if is_swap { "each other's" } else { "new" };
     let description = format!("{} restarted with {kind} addresses", names(&moving));
-    recorder.nemesis("start", &description, &description);
+    scene.recorder.fault_begins(&description);
 
-    process::kill(cluster, &moving).await;
-    cluster.network.move_to(places).await?;
+    process::kill(scene.cluster, &moving).await;
+    scene.cluster.network.move_to(places).await?;
     for at in &moving {
-        cluster.network.publish_names(Some(*at))?;
-        cluster.start(*at)?;
+        scene.cluster.network.publish_names(Some(*at))?;
+        scene.cluster.start(*at)?;
     }
     let started = Instant::now();
-    let stale = Duration::from_millis(if is_all { 0 } else { random.u64(STALE_MS) });
+    let stale = Duration::from_millis(if is_all { 0 } else { scene.random.u64(STALE_MS) });
     let publish = async {
         sleep(stale).await;
         let mut readers = (0..count).map(Some).chain([None]);
-        readers.try_for_each(|reader| cluster.network.publish_names(reader))
+        readers.try_for_each(|reader| scene.cluster.network.publish_names(reader))
     };
     let (published, took) = tokio::join!(publish, until_quorums(table, started));
     published?;

@@ -193,49 +193,10 @@ impl Nemesis {
     /// Whether this nemesis delays, reorders, duplicates or damages packets, which needs a relay between
     /// the nodes.
     pub(crate) fn disturbs_packets(self) -> bool {
-        match self {
-            Self::Delay | Self::Reorder | Self::Duplicate | Self::CorruptPackets | Self::Mix => {
-                true
-            }
-            Self::None
-            | Self::Partition
-            | Self::PartitionOne
-            | Self::PartitionOneWay
-            | Self::DatacenterCut
-            | Self::DatacenterBurn
-            | Self::DatacenterJoin
-            | Self::DatacenterLoss
-            | Self::DiskHang
-            | Self::Directory
-            | Self::DirectoryCut
-            | Self::Loss
-            | Self::Hints
-            | Self::Kill
-            | Self::KillAll
-            | Self::Pause
-            | Self::Rolling
-            | Self::Addresses
-            | Self::Replication
-            | Self::Split
-            | Self::Clock
-            | Self::ClockJump
-            | Self::ClockStrobe
-            | Self::DiskFull
-            | Self::Wipe
-            | Self::Restore
-            | Self::Corrupt
-            | Self::SlowFsync
-            | Self::FailFsync
-            | Self::DiskErrors
-            | Self::PowerCut
-            | Self::PowerBlink
-            | Self::LastCopy
-            | Self::LastCopyRot
-            | Self::Members
-            | Self::GrowShrink
-            | Self::Upgrade
-            | Self::Age => false,
-        }
+        matches!(
+            self,
+            Self::Delay | Self::Reorder | Self::Duplicate | Self::CorruptPackets | Self::Mix
+        )
     }
 
     /// Whether the nodes can have several shards. The relay knows one port of each node, and old nodes know no shards.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use tokio::time::{Instant, sleep};
 
+use super::Scene;
 use super::selection::{names, some_of};
 use crate::cluster::{Cluster, ClusterError};
-use crate::recorder::Recorder;
 
 /// Maximum offset of a wall clock, in milliseconds.
 const OFFSET_MS_MAX: u64 = 2 * 60 * 60 * 1_000;
@@ -72,18 +72,16 @@ pub(super) fn strobes(count: usize, random: &mut Rng) -> (Vec<Strobe>, String) {
 
 /// Lets the clocks jump for the duration `time`.
 pub(super) async fn strobe(
+    scene: &mut Scene<'_>,
     strobes: &[Strobe],
     time: Duration,
-    cluster: &mut Cluster,
-    recorder: &Recorder,
-    random: &mut Rng,
 ) -> Result<(), ClusterError> {
     let until = Instant::now() + time;
     while Instant::now() < until {
         for Strobe { at, reach_ms } in strobes {
-            cluster.nodes[*at].move_clock(random.i64(-reach_ms..=*reach_ms))?;
+            scene.cluster.nodes[*at].move_clock(scene.random.i64(-reach_ms..=*reach_ms))?;
         }
-        recorder.clocks(&cluster.clock_offsets());
+        scene.recorder.clocks(&scene.cluster.clock_offsets());
         sleep(STROBE).await;
     }
     Ok(())

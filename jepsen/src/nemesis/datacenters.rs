@@ -5,14 +5,12 @@
 
 use std::time::Duration;
 
-use fastrand::Rng;
-use quoit_client::{Client, Level, NodeId};
+use quoit_client::{Level, NodeId};
 use tokio::time::sleep;
 
-use super::{NOTICE, process};
+use super::{NOTICE, Scene, process};
 use crate::checker::{AVAILABLE, EXCUSED, LOSS_ACCEPTED};
 use crate::cluster::{Cluster, ClusterError, Standing};
-use crate::recorder::Recorder;
 
 /// N of the tables, in each datacenter.
 const REPLICATION: usize = 3;
@@ -23,77 +21,67 @@ const BEFORE_REMOVAL: Duration = Duration::from_secs(4);
 
 /// The last datacenter joins. If it is there already, it leaves first, and in half of these rounds a node is killed
 /// while it joins again.
-pub(super) async fn join(
-    cluster: &mut Cluster,
-    client: &Client,
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<String, ClusterError> {
-    let (name, hosts) = last(cluster);
-    let has_joined = is_inside(cluster, &hosts);
+pub(super) async fn join(scene: &mut Scene<'_>) -> Result<String, ClusterError> {
+    let (name, hosts) = last(scene.cluster);
+    let has_joined = is_inside(scene.cluster, &hosts);
     if has_joined {
-        note(recorder, &format!("{name} leaves"));
-        cluster.let_leave(&hosts).await?;
-        cluster.apply().await?;
-        cluster.finish_changes(client).await?;
+        scene.recorder.fault_begins(&format!("{name} leaves"));
+        scene.cluster.let_leave(&hosts).await?;
+        scene.cluster.apply().await?;
+        scene.cluster.finish_changes(scene.client).await?;
     }
-    begin_join(cluster, recorder).await?;
-    if has_joined && random.bool() {
-        sleep(Duration::from_millis(random.u64(AROUND_KILL_MS))).await;
-        let inside = cluster.inside();
-        let any = inside[random.usize(..inside.len())];
-        recorder.nemesis(EXCUSED, "requests to a node that is killed may fail", "");
-        note(recorder, &format!("{name} joins, {}", process::kill(cluster, &[any]).await));
-        sleep(Duration::from_millis(random.u64(AROUND_KILL_MS))).await;
-        cluster.start(any)?;
-        cluster.wait_until_recovered(client).await?;
-        recorder.nemesis(AVAILABLE, "no request may fail", "all nodes are up");
+    begin_join(scene).await?;
+    if has_joined && scene.random.bool() {
+        scene.sleep(AROUND_KILL_MS).await;
+        let inside = scene.cluster.inside();
+        let any = inside[scene.random.usize(..inside.len())];
+        scene.recorder.nemesis(EXCUSED, "requests to a node that is killed may fail", "");
+        let killed = process::kill(scene.cluster, &[any]).await;
+        scene.recorder.fault_begins(&format!("{name} joins, {killed}"));
+        scene.sleep(AROUND_KILL_MS).await;
+        scene.cluster.start(any)?;
+        scene.cluster.wait_until_recovered(scene.client).await?;
+        scene.recorder.nemesis(AVAILABLE, "no request may fail", "all nodes are up");
     }
-    cluster.finish_changes(client).await?;
+    scene.cluster.finish_changes(scene.client).await?;
     Ok(format!("{name} has joined"))
 }
 
 /// All nodes of the last datacenter are lost for good, and removed. If the datacenter is gone already, new nodes join
 /// there first. `level` is that of all requests.
-pub(super) async fn lose(
-    cluster: &mut Cluster,
-    client: &Client,
-    level: Level,
-    recorder: &Recorder,
-) -> Result<String, ClusterError> {
-    let (name, hosts) = last(cluster);
-    if !is_inside(cluster, &hosts) {
-        begin_join(cluster, recorder).await?;
-        cluster.finish_changes(client).await?;
-        cluster.wait_until_recovered(client).await?;
+pub(super) async fn lose(scene: &mut Scene<'_>, level: Level) -> Result<String, ClusterError> {
+    let (name, hosts) = last(scene.cluster);
+    if !is_inside(scene.cluster, &hosts) {
+        begin_join(scene).await?;
+        scene.cluster.finish_changes(scene.client).await?;
+        scene.cluster.wait_until_recovered(scene.client).await?;
     }
-    let lost: Vec<NodeId> = hosts.iter().map(|at| cluster.nodes[*at].id()).collect();
-    let voters = cluster.voters(client).await?;
+    let lost: Vec<NodeId> = hosts.iter().map(|at| scene.cluster.nodes[*at].id()).collect();
+    let voters = scene.cluster.voters(scene.client).await?;
     let can_decide = 2 * voters.iter().filter(|it| !lost.contains(it)).count() > voters.len();
     let sizes: Vec<usize> =
-        cluster.datacenters.all().map(|it| cluster.nodes_in(it).len()).collect();
+        scene.cluster.datacenters.all().map(|it| scene.cluster.nodes_in(it).len()).collect();
 
-    recorder.nemesis(EXCUSED, "requests may fail until the loss is noticed", "");
-    note(recorder, &format!("{name} is lost for good"));
+    scene.recorder.nemesis(EXCUSED, "requests may fail until the loss is noticed", "");
+    scene.recorder.fault_begins(&format!("{name} is lost for good"));
     for at in &hosts {
-        cluster.lose(*at).await;
+        scene.cluster.lose(*at).await;
     }
     sleep(NOTICE).await;
     if is_served_without_last(level, &sizes) {
-        recorder.nemesis(AVAILABLE, "no request may fail", "the loss is noticed");
+        scene.recorder.nemesis(AVAILABLE, "no request may fail", "the loss is noticed");
     }
     sleep(BEFORE_REMOVAL).await;
-    note(recorder, &format!("{name} is removed"));
-    match can_decide {
-        true => cluster.remove(&hosts).await?,
-        false => {
-            recorder.nemesis(LOSS_ACCEPTED, "feeds end, and indexes are built anew", "recovery");
-            cluster.recover_without(&hosts).await?;
-        }
+    scene.recorder.fault_begins(&format!("{name} is removed"));
+    if can_decide {
+        scene.cluster.remove(&hosts).await?;
+    } else {
+        scene.recorder.nemesis(LOSS_ACCEPTED, "feeds end, and indexes are built anew", "recovery");
+        scene.cluster.recover_without(&hosts).await?;
     }
-    cluster.apply().await?;
-    cluster.finish_changes(client).await?;
-    recorder.nemesis(AVAILABLE, "no request may fail", "the removal has ended");
+    scene.cluster.apply().await?;
+    scene.cluster.finish_changes(scene.client).await?;
+    scene.recorder.nemesis(AVAILABLE, "no request may fail", "the removal has ended");
     Ok(format!("{name} was lost and removed"))
 }
 
@@ -108,17 +96,13 @@ fn is_inside(cluster: &Cluster, hosts: &[usize]) -> bool {
 }
 
 /// Starts new nodes on all hosts of the last datacenter, and one plan for all of them.
-async fn begin_join(cluster: &mut Cluster, recorder: &Recorder) -> Result<(), ClusterError> {
-    let (name, hosts) = last(cluster);
-    note(recorder, &format!("{name} joins"));
+async fn begin_join(scene: &mut Scene<'_>) -> Result<(), ClusterError> {
+    let (name, hosts) = last(scene.cluster);
+    scene.recorder.fault_begins(&format!("{name} joins"));
     for at in hosts {
-        cluster.invite(at).await?;
+        scene.cluster.invite(at).await?;
     }
-    cluster.apply().await
-}
-
-fn note(recorder: &Recorder, step: &str) {
-    recorder.nemesis("start", step, step);
+    scene.cluster.apply().await
 }
 
 /// Whether clients in the other datacenters reach this level while the last one is away. `sizes` has the number of

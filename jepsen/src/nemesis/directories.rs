@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use fastrand::Rng;
-use quoit_client::{Client, Level};
+use quoit_client::Level;
 use quoit_protocol::disks::DisksAction;
 use tokio::time::{Instant, sleep};
 
 use super::power::{cut_now, some_or_all};
 use super::selection::names;
-use super::{HOLD_MS, heal_all};
+use super::{HOLD_MS, Scene, heal_all};
 use crate::checker::{AVAILABLE, EXCUSED};
 use crate::cluster::{Cluster, ClusterError, DIRECTORIES, DiskFaults, Keep, READY_TIMEOUT};
-use crate::recorder::Recorder;
 
 /// Pause between two questions to the node.
 const POLL: Duration = Duration::from_millis(100);
@@ -36,43 +34,39 @@ pub(super) struct Story {
 impl Story {
     /// Lets every read, write and sync of the disk fail. The node must name the directory, and stay ready. Unless the power is cut, no
     /// request may fail once that is noticed. A replacement must cost only the shards of this disk.
-    pub(super) async fn play(
-        &self,
-        cluster: &mut Cluster,
-        client: &Client,
-        recorder: &Recorder,
-        random: &mut Rng,
-    ) -> Result<String, ClusterError> {
+    pub(super) async fn play(&self, scene: &mut Scene<'_>) -> Result<String, ClusterError> {
         let mut description = format!("disk {} of {} fails", self.disk + 1, names(&[self.at]));
-        recorder.nemesis(EXCUSED, "requests may fail until the failure is noticed", "");
-        recorder.nemesis("start", &description, &description);
-        self.break_disk(cluster);
+        scene.recorder.nemesis(EXCUSED, "requests may fail until the failure is noticed", "");
+        scene.recorder.fault_begins(&description);
+        self.break_disk(scene.cluster);
         if self.cuts_power {
-            sleep(Duration::from_millis(random.u64(..3_000))).await;
-            let (some, keep) = (some_or_all(cluster.nodes.len(), random), Keep::any(random));
-            let cut = cut_now(cluster, &some, keep, random).await;
-            recorder.nemesis("cut", &cut, &description);
-            self.break_disk(cluster);
-            cluster.start_all()?;
+            scene.sleep(..3_000).await;
+            let some = some_or_all(scene.cluster.nodes.len(), scene.random);
+            let keep = Keep::any(scene.random);
+            let cut = cut_now(scene.cluster, &some, keep, scene.random).await;
+            scene.recorder.nemesis("cut", &cut, &description);
+            self.break_disk(scene.cluster);
+            scene.cluster.start_all()?;
             description = format!("{description}, {cut}");
         }
-        self.wait_for_report(cluster, client, &description).await?;
+        self.wait_for_report(scene, &description).await?;
         if !self.cuts_power {
             sleep(SETTLE).await;
             // Two replicas have no majority without one of them.
-            if self.level != Level::All && cluster.nodes_in(cluster.places()[self.at]).len() > 2 {
-                recorder.nemesis(AVAILABLE, "no request may fail", &description);
+            let neighbours = scene.cluster.nodes_in(scene.cluster.places()[self.at]).len();
+            if self.level != Level::All && neighbours > 2 {
+                scene.recorder.nemesis(AVAILABLE, "no request may fail", &description);
             }
         }
-        sleep(Duration::from_millis(random.u64(HOLD_MS))).await;
-        recorder.nemesis(EXCUSED, "requests may fail while the node starts again", "");
+        scene.sleep(HOLD_MS).await;
+        scene.recorder.nemesis(EXCUSED, "requests may fail while the node starts again", "");
         if self.replaces {
-            self.replace(cluster, client, &description).await?;
+            self.replace(scene, &description).await?;
             return Ok(format!("{description}, and is replaced"));
         }
         // After a failed sync, only a power cut shows what is on the disk.
-        cut_now(cluster, &[self.at], Keep::any(random), random).await;
-        heal_all(cluster).await?;
+        cut_now(scene.cluster, &[self.at], Keep::any(scene.random), scene.random).await;
+        heal_all(scene.cluster).await?;
         Ok(format!("{description}, and works again"))
     }
 
@@ -88,16 +82,17 @@ impl Story {
     /// Waits until the node is ready, its status names the directory, and no other directory has failed.
     async fn wait_for_report(
         &self,
-        cluster: &Cluster,
-        client: &Client,
+        scene: &Scene<'_>,
         description: &str,
     ) -> Result<(), ClusterError> {
-        let (node, began) = (&cluster.nodes[self.at], Instant::now());
+        let (node, began) = (&scene.cluster.nodes[self.at], Instant::now());
         let named = format!("{} has failed", node.data_of(self.disk).display());
         loop {
-            let problems = client.status(node.id()).await.map(|it| it.problems).unwrap_or_default();
-            let readiness = cluster.fetch(self.at, "/readyz").await.unwrap_or_default();
-            let listed = client.disks(node.id(), DisksAction::List).await.map(|it| it.directories);
+            let problems =
+                scene.client.status(node.id()).await.map(|it| it.problems).unwrap_or_default();
+            let readiness = scene.cluster.fetch(self.at, "/readyz").await.unwrap_or_default();
+            let listed =
+                scene.client.disks(node.id(), DisksAction::List).await.map(|it| it.directories);
             let failed = listed.iter().flatten().filter(|it| it.problem.is_some()).count();
             if problems.iter().any(|it| it.contains(&named))
                 && failed == 1
@@ -114,28 +109,22 @@ impl Story {
         }
     }
 
-    async fn replace(
-        &self,
-        cluster: &Cluster,
-        client: &Client,
-        description: &str,
-    ) -> Result<(), ClusterError> {
-        let node = &cluster.nodes[self.at];
+    async fn replace(&self, scene: &Scene<'_>, description: &str) -> Result<(), ClusterError> {
+        let node = &scene.cluster.nodes[self.at];
         let disk = &node.disks()[self.disk];
         disk.replace();
         disk.set_faults(DiskFaults::default());
         disk.take_failed();
         let (id, path) = (node.id().to_string(), node.data_of(self.disk));
-        cluster
-            .operate(&["disks", "replace", &id, &path.to_string_lossy(), "--yes"], READY_TIMEOUT)
-            .await?;
+        let arguments = ["disks", "replace", &id, &path.to_string_lossy(), "--yes"];
+        scene.cluster.operate(&arguments, READY_TIMEOUT).await?;
         let began = Instant::now();
         while began.elapsed() < READY_TIMEOUT {
-            match client.status(node.id()).await {
+            match scene.client.status(node.id()).await {
                 // The disks have equal parts of the ring, in which the node may own more or less than elsewhere.
                 Ok(status)
                     if status.recovering_vnodes
-                        > client.record().vnodes.get() / u32::from(DIRECTORIES) =>
+                        > scene.client.record().vnodes.get() / u32::from(DIRECTORIES) =>
                 {
                     let count = status.recovering_vnodes;
                     return Err(ClusterError::Wrong(format!(

@@ -39,20 +39,12 @@ pub(crate) fn fill(data: &Path) -> Result<u64, ClusterError> {
 /// Frees the space again. Returns whether the disk was filled before.
 pub(crate) fn free(data: &Path) -> Result<bool, ClusterError> {
     let path = data.join(FILLER);
-    match fs::remove_file(&path) {
-        Ok(()) => Ok(true),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(file("removed", &path)(error)),
-    }
+    Ok(unless_removed(fs::remove_file(&path)).map_err(file("removed", &path))?.is_some())
 }
 
 /// Removes a directory with its content, if it exists.
 pub(super) fn wipe(data: &Path) -> Result<(), ClusterError> {
-    match fs::remove_dir_all(data) {
-        Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(file("removed", data)(error)),
-    }
+    unless_removed(fs::remove_dir_all(data)).map(drop).map_err(file("removed", data))
 }
 
 /// Copies a directory with its content.

@@ -4,13 +4,11 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use quoit_client::Client;
 use tokio::time::{Instant, sleep};
 
 use super::selection::names;
-use super::{partition, process};
+use super::{Scene, partition, process};
 use crate::cluster::{Cluster, ClusterError, MEMBERS_MIN, Standing};
-use crate::recorder::Recorder;
 
 /// Time from the start of a plan to the fault, in milliseconds. The moves of a small cluster take a few
 /// seconds.
@@ -101,25 +99,23 @@ impl Change {
 
 /// All nodes of a datacenter are lost for good and removed. When that has ended, new nodes join there.
 pub(super) async fn burn_datacenter(
-    cluster: &mut Cluster,
-    client: &Client,
+    scene: &mut Scene<'_>,
     datacenter: usize,
-    recorder: &Recorder,
 ) -> Result<String, ClusterError> {
-    let hosts = cluster.nodes_in(datacenter);
+    let hosts = scene.cluster.nodes_in(datacenter);
     let description = format!("all nodes on the hosts {} are lost", names(&hosts));
-    recorder.nemesis("start", &description, &description);
+    scene.recorder.fault_begins(&description);
     for at in &hosts {
-        cluster.lose(*at).await;
+        scene.cluster.lose(*at).await;
     }
-    cluster.remove(&hosts).await?;
-    cluster.apply().await?;
-    cluster.finish_changes(client).await?;
+    scene.cluster.remove(&hosts).await?;
+    scene.cluster.apply().await?;
+    scene.cluster.finish_changes(scene.client).await?;
     for at in &hosts {
-        cluster.invite(*at).await?;
+        scene.cluster.invite(*at).await?;
     }
-    cluster.apply().await?;
-    cluster.finish_changes(client).await?;
+    scene.cluster.apply().await?;
+    scene.cluster.finish_changes(scene.client).await?;
     Ok(format!("{description}, and new ones have joined"))
 }
 
@@ -129,35 +125,37 @@ pub(super) async fn burn_datacenter(
 /// `may_lose_nodes`: whether acknowledged writes survive the loss of a node. A second node never loses its
 /// data before the cluster has recovered from the first loss.
 pub(super) async fn change(
-    cluster: &mut Cluster,
+    scene: &mut Scene<'_>,
     may_lose_nodes: bool,
-    recorder: &Recorder,
-    random: &mut Rng,
 ) -> Result<String, ClusterError> {
-    let members = cluster.nodes_with(Standing::Member);
-    let free = cluster.nodes_with(Standing::Outside);
-    let Some(change) = Change::draw(&members, &free, may_lose_nodes, random) else {
-        let any = members[random.usize(..members.len())];
-        return Ok(process::kill(cluster, &[any]).await);
+    let members = scene.cluster.nodes_with(Standing::Member);
+    let free = scene.cluster.nodes_with(Standing::Outside);
+    let Some(change) = Change::draw(&members, &free, may_lose_nodes, scene.random) else {
+        let any = members[scene.random.usize(..members.len())];
+        return Ok(process::kill(scene.cluster, &[any]).await);
     };
-    let mut description = change.stage(cluster).await?;
-    cluster.apply().await?;
-    recorder.nemesis("start", &description, &description);
-    sleep(Duration::from_millis(random.u64(BEFORE_FAULT_MS))).await;
-    let inside = cluster.inside();
-    let any = inside[random.usize(..inside.len())];
-    let fault = match random.u8(..8) {
-        0 | 1 => process::pause(cluster, any),
-        2 | 3 => partition::apply(cluster, partition::one(cluster.nodes.len(), any)).await?,
-        4 => process::kill(cluster, &inside).await,
-        5 if may_lose_nodes && !change.has_lost_node() => process::lose_disk(cluster, any).await?,
-        _ => process::kill(cluster, &[any]).await,
+    let mut description = change.stage(scene.cluster).await?;
+    scene.cluster.apply().await?;
+    scene.recorder.fault_begins(&description);
+    scene.sleep(BEFORE_FAULT_MS).await;
+    let inside = scene.cluster.inside();
+    let any = inside[scene.random.usize(..inside.len())];
+    let fault = match scene.random.u8(..8) {
+        0 | 1 => process::pause(scene.cluster, any),
+        2 | 3 => {
+            partition::apply(scene.cluster, partition::one(scene.cluster.nodes.len(), any)).await?
+        }
+        4 => process::kill(scene.cluster, &inside).await,
+        5 if may_lose_nodes && !change.has_lost_node() => {
+            process::lose_disk(scene.cluster, any).await?
+        }
+        _ => process::kill(scene.cluster, &[any]).await,
     };
     description = format!("{description}, {fault}");
-    if random.u8(..4) == 0 {
-        recorder.nemesis("cancel", &description, &description);
-        sleep(Duration::from_millis(random.u64(BEFORE_CANCEL_MS))).await;
-        if cluster.cancel().await {
+    if scene.random.u8(..4) == 0 {
+        scene.recorder.nemesis("cancel", &description, &description);
+        scene.sleep(BEFORE_CANCEL_MS).await;
+        if scene.cluster.cancel().await {
             description.push_str(", and the plan is cancelled");
         }
     }
@@ -166,56 +164,45 @@ pub(super) async fn change(
 
 /// Lets nodes join on all free hosts, and then as many members leave that [`MEMBERS_MIN`] stay. Meanwhile
 /// nodes are killed one after another.
-pub(super) async fn grow_and_shrink(
-    cluster: &mut Cluster,
-    client: &Client,
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<String, ClusterError> {
-    let before = cluster.nodes_with(Standing::Member).len();
-    for new in cluster.nodes_with(Standing::Outside) {
-        cluster.invite(new).await?;
+pub(super) async fn grow_and_shrink(scene: &mut Scene<'_>) -> Result<String, ClusterError> {
+    let before = scene.cluster.nodes_with(Standing::Member).len();
+    for new in scene.cluster.nodes_with(Standing::Outside) {
+        scene.cluster.invite(new).await?;
     }
-    let mut members = cluster.nodes_with(Standing::Member);
+    let mut members = scene.cluster.nodes_with(Standing::Member);
     let most = members.len();
     let growth = format!("from {before} to {most} members");
-    move_and_kill(cluster, client, &growth, recorder, random).await?;
-    random.shuffle(&mut members);
+    move_and_kill(scene, &growth).await?;
+    scene.random.shuffle(&mut members);
     let leaving = members.split_off(members.len().min(MEMBERS_MIN.into()));
     for old in leaving {
-        cluster.let_leave(&[old]).await?;
+        scene.cluster.let_leave(&[old]).await?;
     }
     let shrinkage = format!("from {most} to {} members", members.len());
-    move_and_kill(cluster, client, &shrinkage, recorder, random).await?;
+    move_and_kill(scene, &shrinkage).await?;
     Ok(format!("{growth}, and {shrinkage}"))
 }
 
 /// Starts the plan for the staged changes, and kills a node every [`KILL_INTERVAL`] until the plan has
 /// ended.
-async fn move_and_kill(
-    cluster: &mut Cluster,
-    client: &Client,
-    description: &str,
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<(), ClusterError> {
-    cluster.apply().await?;
-    recorder.nemesis("start", description, description);
+async fn move_and_kill(scene: &mut Scene<'_>, description: &str) -> Result<(), ClusterError> {
+    scene.cluster.apply().await?;
+    scene.recorder.fault_begins(description);
     let began = Instant::now();
     let mut next_kill = began + KILL_INTERVAL;
-    while began.elapsed() < KILLS_TIMEOUT && cluster.is_changing(client).await {
+    while began.elapsed() < KILLS_TIMEOUT && scene.cluster.is_changing(scene.client).await {
         if Instant::now() >= next_kill {
-            let inside = cluster.inside();
-            let any = inside[random.usize(..inside.len())];
-            let killed = process::kill(cluster, &[any]).await;
-            recorder.nemesis("kill", &killed, description);
+            let inside = scene.cluster.inside();
+            let any = inside[scene.random.usize(..inside.len())];
+            let killed = process::kill(scene.cluster, &[any]).await;
+            scene.recorder.nemesis("kill", &killed, description);
             sleep(KILLED).await;
-            cluster.start(any)?;
+            scene.cluster.start(any)?;
             next_kill = Instant::now() + KILL_INTERVAL - KILLED;
         }
         sleep(POLL).await;
     }
-    cluster.finish_changes(client).await
+    scene.cluster.finish_changes(scene.client).await
 }
 
 #[cfg(test)]

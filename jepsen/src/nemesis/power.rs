@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use tokio::time::sleep;
 
+use super::Scene;
 use super::selection::{names, some_of};
 use crate::cluster::{Cluster, ClusterError, DiskFaults, Keep};
-use crate::recorder::Recorder;
 
 /// Maximum delays of a sync to choose from, in milliseconds.
 const SYNC_DELAYS_MS: [u64; 4] = [30, 200, 1_000, 3_000];
@@ -56,48 +55,38 @@ pub(super) fn fail_calls(cluster: &Cluster, one: usize, random: &mut Rng) -> Str
 
 /// Cuts the power of nodes, which loses what they had not synced. In half of the cases the nodes start
 /// again at once.
-pub(super) async fn cut(
-    cluster: &mut Cluster,
-    some: &[usize],
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<String, ClusterError> {
-    if random.bool() {
-        slow_down(cluster, some, recorder, random).await;
+pub(super) async fn cut(scene: &mut Scene<'_>, some: &[usize]) -> Result<String, ClusterError> {
+    if scene.random.bool() {
+        slow_down(scene, some).await;
     }
-    let keep = Keep::any(random);
-    let description = cut_now(cluster, some, keep, random).await;
-    if random.bool() {
+    let keep = Keep::any(scene.random);
+    let description = cut_now(scene.cluster, some, keep, scene.random).await;
+    if scene.random.bool() {
         return Ok(description);
     }
     for at in some {
-        cluster.start(*at)?;
+        scene.cluster.start(*at)?;
     }
     Ok(format!("{description}, and is back at once"))
 }
 
 /// Cuts the power of one node while it has unsynced writes, and starts it again before the others have
 /// written much.
-pub(super) async fn blink(
-    cluster: &mut Cluster,
-    one: usize,
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<String, ClusterError> {
-    slow_down(cluster, &[one], recorder, random).await;
-    let keep = if random.bool() { Keep::Some } else { Keep::Nothing };
-    let description = cut_now(cluster, &[one], keep, random).await;
-    cluster.start(one)?;
+pub(super) async fn blink(scene: &mut Scene<'_>, one: usize) -> Result<String, ClusterError> {
+    slow_down(scene, &[one]).await;
+    let keep = if scene.random.bool() { Keep::Some } else { Keep::Nothing };
+    let description = cut_now(scene.cluster, &[one], keep, scene.random).await;
+    scene.cluster.start(one)?;
     Ok(description)
 }
 
 /// Slows syncs down for a while, so that the power cut meets unsynced writes.
-async fn slow_down(cluster: &Cluster, some: &[usize], recorder: &Recorder, random: &mut Rng) {
+async fn slow_down(scene: &mut Scene<'_>, some: &[usize]) {
     let (delay, before) = SLOW_BEFORE_CUT_MS;
     let sync_delay_max = Some(Duration::from_millis(delay));
-    set_faults(cluster, some, &DiskFaults { sync_delay_max, ..DiskFaults::default() });
-    recorder.nemesis("slow", &names(some), "slow syncs, then a power cut");
-    sleep(Duration::from_millis(random.u64(delay..before))).await;
+    set_faults(scene.cluster, some, &DiskFaults { sync_delay_max, ..DiskFaults::default() });
+    scene.recorder.nemesis("slow", &names(some), "slow syncs, then a power cut");
+    scene.sleep(delay..before).await;
 }
 
 pub(super) async fn cut_now(

@@ -1,13 +1,10 @@
 //! Nodes whose processes are killed, stopped or restarted.
 
-use std::time::Duration;
-
-use fastrand::Rng;
-use tokio::time::sleep;
+use std::path::{Path, PathBuf};
 
 use super::selection::names;
+use super::{Scene, disk};
 use crate::cluster::{Cluster, ClusterError};
-use crate::recorder::Recorder;
 
 /// Pause between the restarts of two nodes, in milliseconds.
 const RESTART_PAUSE_MS: std::ops::Range<u64> = 200..1_500;
@@ -34,17 +31,38 @@ pub(super) async fn lose_disk(cluster: &mut Cluster, one: usize) -> Result<Strin
     Ok(format!("{} has lost its disk", names(&[one])))
 }
 
-/// Kills and restarts every node, one after another.
-pub(super) async fn restart_in_turn(
+/// Copies the data of a node while the node is down, and waits until it has recovered. Returns the directory of the copy.
+pub(super) async fn copy_disk(scene: &mut Scene<'_>, one: usize) -> Result<PathBuf, ClusterError> {
+    let node = &mut scene.cluster.nodes[one];
+    let copy = node.directory.join("copy");
+    node.kill().await;
+    disk::wipe(&copy)?;
+    disk::copy(&node.data(), &copy)?;
+    scene.cluster.start(one)?;
+    scene.cluster.wait_until_recovered(scene.client).await?;
+    Ok(copy)
+}
+
+/// Kills a node, and starts it again with an earlier copy of its data.
+pub(super) async fn restore_disk(
     cluster: &mut Cluster,
-    recorder: &Recorder,
-    random: &mut Rng,
-) -> Result<String, ClusterError> {
-    for at in 0..cluster.nodes.len() {
-        recorder.nemesis("restart", &names(&[at]), "rolling restart");
-        cluster.nodes[at].kill().await;
-        cluster.start(at)?;
-        sleep(Duration::from_millis(random.u64(RESTART_PAUSE_MS))).await;
+    one: usize,
+    copy: &Path,
+) -> Result<(), ClusterError> {
+    let node = &mut cluster.nodes[one];
+    node.kill().await;
+    disk::wipe(&node.data())?;
+    disk::copy(copy, &node.data())?;
+    cluster.start(one)
+}
+
+/// Kills and restarts every node, one after another.
+pub(super) async fn restart_in_turn(scene: &mut Scene<'_>) -> Result<String, ClusterError> {
+    for at in 0..scene.cluster.nodes.len() {
+        scene.recorder.nemesis("restart", &names(&[at]), "rolling restart");
+        scene.cluster.nodes[at].kill().await;
+        scene.cluster.start(at)?;
+        scene.sleep(RESTART_PAUSE_MS).await;
     }
     Ok("all were restarted, one after another".to_owned())
 }

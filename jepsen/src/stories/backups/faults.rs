@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::archive::Archive;
 use super::writers::Writers;
 use crate::cluster::{Cluster, ClusterError, DISK_BYTES, file};
-use crate::nemesis::{disk, split};
+use crate::nemesis::{Scene, disk, split};
 use crate::recorder::Recorder;
 use crate::stories::{COMMAND_TIMEOUT, PATIENCE, PAUSE, eventually, step, table, wrong};
 
@@ -77,15 +77,15 @@ impl Faults<'_> {
             Fault::Flood => "clients fill all disks, and delete their values".to_owned(),
             Fault::LastCopy => "a bit flips in the only copy of a value".to_owned(),
         };
-        self.recorder.nemesis("start", &what, &what);
+        self.recorder.fault_begins(&what);
         step(&what, async {
             match fault {
                 Fault::Kill => self.kill(at).await?,
                 Fault::FlippedBits => self.flip_bits(at).await?,
                 Fault::FullDisk => self.fill_disk(at).await?,
                 Fault::Split => {
-                    _ = split::double(self.cluster, self.client, self.recorder, &mut self.random)
-                        .await?
+                    let Self { cluster, client, recorder, random, .. } = self;
+                    split::double(&mut Scene { cluster, client, recorder, random }).await?;
                 }
                 Fault::Flood => self.flood().await?,
                 Fault::LastCopy => return self.damage_last_copy().await,
