@@ -91,7 +91,6 @@ pub use arrivals::ArrivalKind;
 pub use keys::Distribution;
 pub use store::Api;
 pub use workload::Workload;
-use workload::name_of;
 
 use arguments::BenchAction;
 use document::{Document, RunDocument};
@@ -104,6 +103,7 @@ use results::Results;
 use slots::Run;
 use stopper::Stopper;
 use store::{Servers, Store};
+use workload::name_of;
 
 /// Number of keys that are read to check whether the table is loaded.
 const PROBES: u64 = 16;
