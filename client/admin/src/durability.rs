@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use quoit_client::Client;
 use quoit_protocol::disks::DisksAction;
 use quoit_protocol::status::{NodeStatus, REFILL_RATE_MAX};
@@ -12,10 +11,10 @@ use quoit_ring::durability::{
 };
 use quoit_ring::{ClusterRecord, NodeId, Table};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use crate::members::mean_vnode_bytes;
 use crate::status::{ClusterView, STATUS_PATIENCE};
+use crate::survey::{ask_nodes, successes};
 use crate::text::names_text;
 
 /// The limit of refills under load in releases that do not report theirs, in bytes per second.
@@ -95,17 +94,15 @@ pub struct Durability {
 impl Durability {
     /// Asks the members of a view that have several shards for their disks.
     pub async fn ask(client: &Client, view: &ClusterView, assumptions: Assumptions) -> Self {
-        let asked = view.answers.values().filter(|it| it.shards() > 1).map(|status| async move {
-            let listed = timeout(STATUS_PATIENCE, client.disks(status.node, DisksAction::List))
-                .await
-                .ok()?
-                .ok()?;
-            let disks = listed.directories.iter().enumerate();
+        let sharded = view.answers.values().filter(|it| it.shards() > 1).map(|it| it.node);
+        let list = |node| client.disks(node, DisksAction::List);
+        let mut disks = BTreeMap::new();
+        for (node, listed) in successes(ask_nodes(sharded, STATUS_PATIENCE, list).await) {
+            let numbered = listed.directories.iter().enumerate();
             let of_shards =
-                disks.flat_map(|(disk, it)| it.shards.iter().map(move |shard| (*shard, disk)));
-            Some((status.node, BTreeMap::from_iter(of_shards).into_values().collect()))
-        });
-        let disks = join_all(asked).await.into_iter().flatten().collect();
+                numbered.flat_map(|(disk, it)| it.shards.iter().map(move |shard| (*shard, disk)));
+            disks.insert(node, BTreeMap::from_iter(of_shards).into_values().collect());
+        }
         Self { assumptions, answers: view.answers.clone(), disks }
     }
 

@@ -40,6 +40,7 @@ mod schemas;
 mod shares;
 mod shortage;
 mod status;
+mod survey;
 mod text;
 mod transaction;
 
@@ -71,6 +72,7 @@ pub use schemas::{
 pub use shares::{Share, share_json, shares};
 pub use shortage::{Shortage, parts_by_hold, shortages, shortages_of_parts, tables_at_risk};
 pub use status::{BackupState, ClusterView, STATUS_PATIENCE, TrackedTable, tables_text};
+pub use survey::{ask_nodes, successes};
 pub use text::{
     bytes_text, count_of, count_text, list_text, names_text, safe_json, safe_text, uptime_text,
 };

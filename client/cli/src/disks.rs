@@ -7,17 +7,16 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use futures_util::future::join_all;
-use quoit_admin::STATUS_PATIENCE;
+use quoit_admin::{STATUS_PATIENCE, ask_nodes};
 use quoit_client::{Client, MembersError};
 use quoit_protocol::disks::{Balance, DataDirectory, Disks, DisksAction};
 use quoit_ring::{NodeId, bytes_text};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use crate::command;
 use crate::failure::CommandError;
-use crate::output::{Output, confirm, note};
+use crate::members::member_ids;
+use crate::output::{Output, note, require_word};
 use crate::progress::Lines;
 use crate::render::Grid;
 use crate::repair::losses::Losses;
@@ -91,16 +90,13 @@ pub(crate) async fn run(
 }
 
 async fn ask_all(client: &Client) -> Result<Answers, CommandError> {
-    let record = client.record();
-    let ask = |node| async move {
-        (node, timeout(STATUS_PATIENCE, client.disks(node, DisksAction::List)).await)
-    };
+    let list = |node| client.disks(node, DisksAction::List);
     let mut answers = Answers::new();
-    for (node, answer) in join_all(record.members.iter().map(|it| ask(it.id))).await {
+    for (node, answer) in ask_nodes(member_ids(client), STATUS_PATIENCE, list).await {
         let answer = match answer {
-            Ok(Err(error @ MembersError::Forbidden { .. })) => return Err(error.into()),
-            Ok(answer) => answer.map_err(|error| error.to_string()),
-            Err(_) => Err("no answer in time".to_owned()),
+            Some(Err(error @ MembersError::Forbidden { .. })) => return Err(error.into()),
+            Some(answer) => answer.map_err(|error| error.to_string()),
+            None => Err("no answer in time".to_owned()),
         };
         answers.insert(node, answer);
     }
@@ -126,22 +122,13 @@ async fn replace(
         }
     }
     if !yes {
-        match confirm(&format!("{consequences}; type `{CONFIRMATION}` to continue:"), CONFIRMATION)
-        {
-            Some(true) => {}
-            Some(false) => {
-                return Err(CommandError::BadInput(format!(
-                    "not replaced: the word that was typed is not `{CONFIRMATION}`"
-                )));
-            }
-            None => {
-                return Err(CommandError::BadInput(format!(
-                    "not replaced: {consequences}; to confirm, add --yes"
-                )));
-            }
-        }
+        require_word(CONFIRMATION, &consequences).map_err(|it| it.prefixed("not replaced"))?;
     }
-    let after = order(client, &before, DisksAction::Replace(directory.to_owned())).await?;
+    let after = match client.disks(node, DisksAction::Replace(directory.to_owned())).await {
+        // The node may have stopped before its answer was sent.
+        Ok(_) | Err(MembersError::Unknown { .. }) => wait_for_start(client, &before).await?,
+        Err(error) => return Err(error.into()),
+    };
     note(&format!(
         "{node} has started again; `{} status` shows how far the refill is",
         command::client()
@@ -162,19 +149,6 @@ async fn balance(client: &Client, node: NodeId) -> Result<Disks, CommandError> {
         _ => {
             Err(CommandError::NotDone(format!("{node} has not moved all shards: its log says why")))
         }
-    }
-}
-
-/// Gives a node an order, and waits until it has started again.
-async fn order(
-    client: &Client,
-    before: &Disks,
-    action: DisksAction,
-) -> Result<Disks, CommandError> {
-    match client.disks(before.node, action).await {
-        // The node may have stopped before its answer was sent.
-        Ok(_) | Err(MembersError::Unknown { .. }) => wait_for_start(client, before).await,
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -21,6 +21,7 @@ mod shards;
 mod stage;
 
 use quoit_client::MembersError;
+use quoit_ring::layout::Rejected;
 
 pub use self::apply::{ApplyArguments, start_plan};
 pub use self::init::InitArguments;
@@ -32,9 +33,8 @@ pub use self::stage::{
     AlterArguments, CancelArguments, JoinArguments, LeaveArguments, RemoveArguments,
     ReplaceArguments, stage_missing,
 };
-pub(crate) use answers::newest_record;
 
-pub(crate) use self::answers::is_for_another;
+pub(crate) use self::answers::{is_for_another, member_ids, newest_record};
 pub(crate) use self::apply::apply;
 pub(crate) use self::init::init;
 pub(crate) use self::plan::show as plan;
@@ -54,5 +54,11 @@ impl From<MembersError> for CommandError {
             return failure;
         }
         failure.advised(&format!("look at `{} plan` before you try again", command::client()))
+    }
+}
+
+impl From<Rejected> for CommandError {
+    fn from(rejected: Rejected) -> Self {
+        Self::BadInput(rejected.to_string())
     }
 }

@@ -107,6 +107,16 @@ pub fn confirm(question: &str, expected: &str) -> Option<bool> {
     Some(read.is_ok() && line.trim() == expected)
 }
 
+/// Shows the consequences of a step, and fails unless the user types `word` on a terminal. Programs must pass `--yes` instead.
+pub(crate) fn require_word(word: &str, consequences: &str) -> Result<(), CommandError> {
+    let refusal = match confirm(&format!("{consequences}; type `{word}` to continue:"), word) {
+        Some(true) => return Ok(()),
+        Some(false) => format!("the word that was typed is not `{word}`"),
+        None => format!("{consequences}; to confirm, add --yes"),
+    };
+    Err(CommandError::BadInput(refusal))
+}
+
 /// Prints a line to standard output, and ignores errors: for commands that continue if nobody reads their
 /// output.
 pub fn say(text: &str) {

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use futures_util::future::join_all;
-use quoit_admin::{Shortage, bytes_text, count_of, count_text, list_text, shortages, uptime_text};
+use quoit_admin::{
+    Shortage, ask_nodes, bytes_text, count_of, count_text, list_text, shortages, uptime_text,
+};
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{
     NodeSnapshots, PartGaps, SnapshotAction, SnapshotInfo, SnapshotState,
@@ -22,6 +23,7 @@ use self::gaps::{Gaps, gap_text, part_gaps};
 use crate::clock;
 use crate::command;
 use crate::failure::CommandError;
+use crate::members::member_ids;
 use crate::output::{Output, note};
 use crate::render::Grid;
 
@@ -89,17 +91,15 @@ impl Answers {
         nodes: impl IntoIterator<Item = NodeId>,
         action: &SnapshotAction,
     ) -> Self {
-        let asked = nodes.into_iter().map(|node| async move {
-            (node, tokio::time::timeout(ANSWER_TIMEOUT, ask_node(client, node, action)).await)
-        });
+        let ask = |node| ask_node(client, node, action);
         let mut answers = Self::default();
-        for (node, answer) in join_all(asked).await {
+        for (node, answer) in ask_nodes(nodes, ANSWER_TIMEOUT, ask).await {
             let why = match answer {
-                Ok(Ok(snapshots)) => {
+                Some(Ok(snapshots)) => {
                     answers.nodes.insert(node, snapshots);
                     continue;
                 }
-                Ok(Err(error)) => match error.refusal() {
+                Some(Err(error)) => match error.refusal() {
                     Some((code, message)) => {
                         if code == FailureCode::Invalid {
                             answers.invalid.get_or_insert_with(|| message.to_owned());
@@ -108,7 +108,7 @@ impl Answers {
                     }
                     None => crate::failure::one_line(&error),
                 },
-                Err(_) => format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()),
+                None => format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()),
             };
             answers.silent.insert(node, why);
         }
@@ -117,11 +117,15 @@ impl Answers {
 
     /// Returns the snapshots of this name, by node.
     fn named(&self, name: &str) -> BTreeMap<NodeId, &SnapshotInfo> {
-        let named = |snapshots: &NodeSnapshots| {
-            snapshots.snapshots.iter().position(|snapshot| snapshot.name == name)
-        };
-        let found = self.nodes.iter();
-        found.filter_map(|(node, all)| Some((*node, &all.snapshots[named(all)?]))).collect()
+        let found = self.nodes.iter().filter_map(|(node, all)| {
+            Some((*node, all.snapshots.iter().find(|snapshot| snapshot.name == name)?))
+        });
+        found.collect()
+    }
+
+    /// The names of all snapshots of which a node has a part.
+    fn names(&self) -> BTreeSet<&str> {
+        self.nodes.values().flat_map(|node| &node.snapshots).map(|it| it.name.as_str()).collect()
     }
 
     fn note_silent(&self) {
@@ -147,10 +151,6 @@ async fn ask_node(
     }
 }
 
-fn members(client: &Client) -> Vec<NodeId> {
-    client.record().members.iter().map(|member| member.id).collect()
-}
-
 /// The results of creating a snapshot.
 #[derive(Default)]
 struct Results {
@@ -168,7 +168,7 @@ async fn create(
     allow_missing: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let existing = Answers::ask(client, members(client), &SnapshotAction::List).await;
+    let existing = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
     let taken: Vec<NodeId> = existing
         .named(name)
         .into_iter()
@@ -244,11 +244,9 @@ async fn wait(client: &Client, name: &str, mut waiting: BTreeSet<NodeId>, result
                 waiting.remove(node);
             }
         }
-        for node in answers.nodes.keys() {
-            unanswered.remove(node);
-        }
         let found = answers.named(name);
         for node in answers.nodes.keys() {
+            unanswered.remove(node);
             match found.get(node).map(|info| (&info.state, *info)) {
                 Some((SnapshotState::Making, _)) => continue,
                 Some((SnapshotState::Whole, info)) => {
@@ -346,11 +344,10 @@ fn report(
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let answers = Answers::ask(client, members(client), &SnapshotAction::List).await;
+    let answers = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
     let gaps = Gaps::ask(client, answers.nodes.keys().copied()).await;
     let mut partial = Vec::new();
-    let snapshots = answers.nodes.values().flat_map(|node| &node.snapshots);
-    for name in BTreeSet::from_iter(snapshots.map(|info| &info.name)) {
+    for name in answers.names() {
         let parts = part_gaps(client, name, answers.named(name).into_keys()).await;
         partial.extend(parts.into_iter().filter_map(|(node, it)| gap_text(name, node, &it.ok()?)));
     }
@@ -365,20 +362,11 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
         return Err(CommandError::NotDone("no node answers".to_owned()));
     }
     let partial: String = partial.into_iter().map(|text| text + "\n").collect();
-    output.text(&(render(&answers) + &gaps.render() + &partial))
+    output.text(&(render(&answers, clock::now_ms()) + &gaps.render() + &partial))
 }
 
-fn render(answers: &Answers) -> String {
-    render_at(answers, clock::now_ms())
-}
-
-fn render_at(answers: &Answers, now_ms: u64) -> String {
-    let names: BTreeSet<&str> = answers
-        .nodes
-        .values()
-        .flat_map(|node| &node.snapshots)
-        .map(|snapshot| snapshot.name.as_str())
-        .collect();
+fn render(answers: &Answers, now_ms: u64) -> String {
+    let names = answers.names();
     if names.is_empty() {
         return format!(
             "no snapshots; make one with `{} snapshot create NAME`\n",
@@ -457,7 +445,7 @@ fn info_json(node: NodeId, info: &SnapshotInfo) -> Value {
 }
 
 async fn delete(client: &Client, name: &str, output: Output) -> Result<(), CommandError> {
-    let existing = Answers::ask(client, members(client), &SnapshotAction::List).await;
+    let existing = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
     let found: Vec<NodeId> = existing.named(name).into_keys().collect();
     if found.is_empty() && existing.silent.is_empty() {
         return Err(CommandError::BadInput(format!(
@@ -520,7 +508,7 @@ mod tests {
     #[test]
     fn the_list_is_golden() {
         assert_eq!(
-            render_at(&answers(), 100_000),
+            render(&answers(), 100_000),
             "SNAPSHOT  MADE      ON  FILES    BYTES  DELETING FREES\n\
              nightly   1m0s ago  n1      7  3.0 MiB         1.0 KiB\n\
              nightly on n2 was not made: no space\n"
@@ -529,6 +517,6 @@ mod tests {
         assert_eq!(json["nodes"][1]["snapshots"][0]["reason"], "no space");
         assert_eq!(json["silent"]["n3"], "no answer");
         let none = Answers::default();
-        assert!(render(&none).starts_with("no snapshots"));
+        assert!(render(&none, 0).starts_with("no snapshots"));
     }
 }

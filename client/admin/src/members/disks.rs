@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use quoit_client::{Client, SnapshotAction};
 use quoit_protocol::members::Members;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::NodeId;
-use tokio::time::timeout;
 
 use crate::status::{ClusterView, STATUS_PATIENCE};
+use crate::survey::{ask_nodes, successes};
 
 /// What the members have reported about their disks.
 #[derive(Debug, Clone, Default)]
@@ -41,12 +40,10 @@ impl Disks {
 
     /// Like [`Disks::ask`], for a caller that has the status of the members already.
     pub async fn ask_in(client: &Client, view: &ClusterView) -> Self {
-        let listed = view.answers.keys().map(|&node| async move {
-            let answer = client.snapshots(node, SnapshotAction::List);
-            timeout(STATUS_PATIENCE, answer).await.ok()?.ok()
-        });
+        let list = |node| client.snapshots(node, SnapshotAction::List);
+        let answers = ask_nodes(view.answers.keys().copied(), STATUS_PATIENCE, list).await;
         let mut disks = Self::of(&view.answers);
-        for listed in join_all(listed).await.into_iter().flatten() {
+        for listed in successes(answers).into_values() {
             disks.free_bytes.insert(listed.node, listed.free_bytes);
             let names = listed.snapshots.into_iter().map(|snapshot| snapshot.name);
             disks.snapshots.insert(listed.node, names.collect());

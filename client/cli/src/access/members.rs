@@ -1,13 +1,11 @@
 //! Asks the members which access rules they enforce, changes the rules, and waits until the change has reached them all.
 
-use futures_util::future::join_all;
-use quoit_admin::{STATUS_PATIENCE, list_text};
+use quoit_admin::{STATUS_PATIENCE, ask_nodes, list_text};
 use quoit_client::{Client, MembersError};
 use quoit_protocol::FailureCode;
 use quoit_protocol::access::{AccessAction, AccessAnswer, FileQuestion};
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::{ClusterRecord, Epoch, NodeId};
-use tokio::time::timeout;
 
 use crate::command;
 use crate::failure::CommandError;
@@ -181,13 +179,10 @@ pub(super) async fn ask_each(
     nodes: &[NodeId],
     action: &AccessAction,
 ) -> Vec<Result<AccessAnswer, CommandError>> {
-    let ask = |node: NodeId| async move {
-        match timeout(STATUS_PATIENCE, client.access(node, action.clone())).await {
-            Ok(answer) => Ok(answer?),
-            Err(_) => Err(CommandError::NotDone(format!("{node} has not answered in time"))),
-        }
-    };
-    join_all(nodes.iter().copied().map(ask)).await
+    let ask = |node| client.access(node, action.clone());
+    let late = |node| CommandError::NotDone(format!("{node} has not answered in time"));
+    let answers = ask_nodes(nodes.iter().copied(), STATUS_PATIENCE, ask).await;
+    answers.into_iter().map(|(node, answer)| Ok(answer.ok_or_else(|| late(node))??)).collect()
 }
 
 /// The rules in the files of these members. Fails unless all of them answer.

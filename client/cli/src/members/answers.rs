@@ -23,7 +23,12 @@ pub(super) struct Answers {
 
 /// The newest cluster record, with its layout and its hidden tables.
 pub(crate) async fn newest_record(client: &Client) -> Result<ClusterRecord, CommandError> {
-    Answers::ask_until(client, Answers::have_newest).await.into_record()
+    Ok(Present::ask(client).await?.record)
+}
+
+/// The members in the record that the client has.
+pub(crate) fn member_ids(client: &Client) -> Vec<NodeId> {
+    client.record().members.iter().map(|member| member.id).collect()
 }
 
 impl Answers {
@@ -35,12 +40,8 @@ impl Answers {
     /// Asks all members at the same time, and returns as soon as `is_enough` says that the answers suffice.
     pub(super) async fn ask_until(client: &Client, is_enough: impl Fn(&Self) -> bool) -> Self {
         let deadline = Instant::now() + STATUS_PATIENCE;
-        let record = client.record();
-        let asked = record.members.iter().map(|member| {
-            let node = member.id;
-            async move { (node, client.members(Some(node)).await) }
-        });
-        let mut asked: FuturesUnordered<_> = asked.collect();
+        let ask = |node| async move { (node, client.members(Some(node)).await) };
+        let mut asked: FuturesUnordered<_> = member_ids(client).into_iter().map(ask).collect();
         let mut answers = Self::default();
         while let Ok(Some((node, answer))) = timeout_at(deadline, asked.next()).await {
             match answer {
@@ -82,11 +83,6 @@ impl Answers {
     pub(super) fn newest(&self) -> Option<&ClusterRecord> {
         let records = self.members.values().filter_map(|members| members.record.as_ref());
         records.max_by_key(|record| record.epoch)
-    }
-
-    /// The newest record, or the reason why there is none.
-    pub(super) fn into_record(self) -> Result<ClusterRecord, CommandError> {
-        self.into_present().map(|present| present.record)
     }
 
     /// The newest record with its followers, or the reason why there is none.

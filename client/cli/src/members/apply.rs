@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use quoit_admin::{
-    Changes, ClusterView, Disks, KnownChanges, Learner, Problem, Proposal, STATUS_PATIENCE,
-    count_text, list_text, uptime_text,
+    Changes, ClusterView, Disks, KnownChanges, Learner, Problem, Proposal, ReplicaPlan,
+    STATUS_PATIENCE, count_text, list_text, uptime_text,
 };
 use quoit_client::Client;
 use quoit_protocol::members::MembersChange;
@@ -32,7 +32,7 @@ const ESTIMATE_AFTER: Duration = Duration::from_secs(10);
 /// Part of its moves, in percent, that a learner must have finished before its remaining time is estimated.
 const ESTIMATE_FROM_PERCENT: u64 = 5;
 /// Number of questions in a row that may be unanswered before the command stops waiting.
-pub(super) const UNANSWERED_MAX: u32 = 60;
+const UNANSWERED_MAX: u32 = 60;
 /// Number of questions in a row after which a member that answers none of them is reported.
 const SILENT_FROM: u32 = 5;
 /// Time without a finished move after which the members are asked what the plan waits for.
@@ -82,7 +82,7 @@ pub(crate) async fn apply(
         arguments.approve(proposal.force_text().as_deref(), proposal.new_loss_text().as_deref())
     };
     let (present, wanted) = (Present::ask(client).await?, arguments.plan.as_deref());
-    if let Some(plan) = rescale::plan_of(&present.record)? {
+    if let Some(plan) = ReplicaPlan::of(&present.record)? {
         return rescale::start(client, (&present, &plan), (wanted, arguments.wait), output).await;
     }
     let started = start(client, &present, wanted, arguments.wait, approve).await?;
@@ -111,11 +111,7 @@ pub(crate) async fn apply(
         });
         return Ok(());
     };
-    let state = match arguments.wait {
-        true => "has ended".to_owned(),
-        false => format!("runs: see `{} status`", command::client()),
-    };
-    note(&format!("{}; it {state}", started.title()));
+    note_started(&started.title(), arguments.wait);
     // Nodes with names have no list of members, and wait to join again after they have left.
     let names = present.record.names();
     if present.record.members.iter().any(|member| names.name_of(member.id).is_some()) {
@@ -133,6 +129,15 @@ pub(crate) async fn apply(
         );
     }
     Ok(())
+}
+
+/// Names a plan that was started, and says whether the plan still runs.
+pub(super) fn note_started(title: &str, has_ended: bool) {
+    if has_ended {
+        note(&format!("{title}; it has ended"));
+    } else {
+        note(&format!("{title}; it runs: see `{} status`", command::client()));
+    }
 }
 
 /// Says until when members that leave are needed. That may be longer than they have data.
@@ -182,7 +187,7 @@ async fn start(
     let proposal = match Proposal::of(&present.record) {
         Ok(proposal) => proposal,
         Err(Rejected::NothingToDo) if wanted.is_none() => return Ok(None),
-        Err(rejected) => return Err(CommandError::BadInput(rejected.to_string())),
+        Err(rejected) => return Err(rejected.into()),
     };
     check_name(&proposal.name, wanted)?;
     check_addresses(&proposal)?;
@@ -247,36 +252,30 @@ async fn wait_for_moves(
     epoch: Epoch,
 ) -> Result<(), CommandError> {
     let totals = Changes::of(&proposal.started).learners();
-    let (began, mut lines, mut unanswered) = (Instant::now(), Lines::new(), 0);
+    let (began, mut lines) = (Instant::now(), Lines::new());
     let (mut last, mut silent) = (Changes::default(), BTreeMap::new());
     let (mut moved_at, mut known) = (began, KnownChanges::default());
     loop {
-        let changes = Changes::ask(client, STATUS_PATIENCE).await;
-        match changes.filter(|changes| changes.epoch >= epoch) {
-            Some(changes) if changes.are_over() => return Ok(()),
-            Some(changes) => {
-                unanswered = 0;
-                let counted = |node| (node, silent.get(&node).map_or(1, |count| count + 1));
-                silent = changes.silent_learners().into_iter().map(counted).collect();
-                let is_silent = |node| silent.get(&node).is_some_and(|count| *count >= SILENT_FROM);
-                let changes = changes.with_progress_of(&last);
-                if changes.moves_left() != last.moves_left() {
-                    moved_at = Instant::now();
-                }
-                let mut waits = Vec::new();
-                if moved_at.elapsed() >= STALLED_AFTER {
-                    let (view, _) = ClusterView::ask_reachable(client).await;
-                    waits = known.add_to(view, client, STATUS_PATIENCE).await.plan_waits();
-                }
-                let waits = waits_text(&waits, &changes, moved_at.elapsed());
-                // An estimate would assume that the moves go on as before.
-                let elapsed = waits.is_empty().then(|| began.elapsed());
-                lines.set(&(progress_text(&totals, &changes, is_silent, elapsed) + &waits));
-                last = changes;
-            }
-            None if unanswered >= UNANSWERED_MAX => return Err(unanswered_error()),
-            None => unanswered += 1,
+        let changes = changes_from(client, epoch).await?;
+        if changes.are_over() {
+            return Ok(());
         }
+        let counted = |node| (node, silent.get(&node).map_or(1, |count| count + 1));
+        silent = changes.silent_learners().into_iter().map(counted).collect();
+        let is_silent = |node| silent.get(&node).is_some_and(|count| *count >= SILENT_FROM);
+        let changes = changes.with_progress_of(&last);
+        if changes.moves_left() != last.moves_left() {
+            moved_at = Instant::now();
+        }
+        let mut waits = Vec::new();
+        if moved_at.elapsed() >= STALLED_AFTER {
+            waits = plan_waits(client, &mut known).await;
+        }
+        let waits = waits_text(&waits, &changes, moved_at.elapsed());
+        // An estimate would assume that the moves go on as before.
+        let elapsed = waits.is_empty().then(|| began.elapsed());
+        lines.set(&(progress_text(&totals, &changes, is_silent, elapsed) + &waits));
+        last = changes;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -296,11 +295,32 @@ async fn wait_for_fragments(client: &Client) -> Result<(), CommandError> {
     Ok(())
 }
 
-pub(super) fn unanswered_error() -> CommandError {
-    CommandError::Unknown(format!(
+/// Asks for the changes of members until a node answers with a version from `epoch` on.
+pub(super) async fn changes_from(client: &Client, epoch: Epoch) -> Result<Changes, CommandError> {
+    let mut unanswered = 0;
+    loop {
+        match Changes::ask(client, STATUS_PATIENCE).await {
+            Some(changes) if changes.epoch >= epoch => return Ok(changes),
+            _ if unanswered >= UNANSWERED_MAX => break,
+            _ => unanswered += 1,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(CommandError::Unknown(format!(
         "the plan was started, but no node answers any more: it continues once the nodes do; see `{} status`",
         command::client()
-    ))
+    )))
+}
+
+/// Asks the members what the running plan waits for.
+pub(super) async fn plan_waits(client: &Client, known: &mut KnownChanges) -> Vec<Problem> {
+    let (view, _) = ClusterView::ask_reachable(client).await;
+    known.add_to(view, client, STATUS_PATIENCE).await.plan_waits()
+}
+
+/// Returns each problem after a line break.
+pub(super) fn problem_lines(problems: &[Problem]) -> String {
+    problems.iter().map(|problem| format!("\n{}", problem.render().trim_end())).collect()
 }
 
 /// Returns the lines that say what the plan waits for and what to do, each after a line break. Empty while the plan goes on.
@@ -315,7 +335,7 @@ fn waits_text(waits: &[Problem], changes: &Changes, stalled: Duration) -> String
             quoit = command::client()
         );
     }
-    waits.iter().flat_map(|wait| ["\n".to_owned(), wait.render().trim_end().to_owned()]).collect()
+    problem_lines(waits)
 }
 
 /// Returns a line for each member that gets data, and one for the removals of datacenters. `totals` are these members at the

@@ -4,7 +4,7 @@ use clap::Args;
 use futures_util::future::join;
 use quoit_admin::{
     Assumptions, Changes, ClusterView, CopyRates, Disks, Durability, Proposal, RackChanges,
-    bytes_text,
+    ReplicaPlan, bytes_text,
 };
 use quoit_client::Client;
 use quoit_ring::layout::Rejected;
@@ -30,8 +30,8 @@ pub(crate) async fn show(
     let answers = Answers::ask_until(client, Answers::have_newest);
     let (answers, (view, _)) = join(answers, ClusterView::ask_reachable(client)).await;
     let rates = CopyRates::lowest(&answers.members);
-    let record = answers.into_record()?;
-    if let Some(plan) = rescale::plan_of(&record)? {
+    let record = answers.into_present()?.record;
+    if let Some(plan) = ReplicaPlan::of(&record)? {
         return rescale::show(client, &plan, output).await;
     }
     let proposal = match Proposal::of(&record) {
@@ -49,7 +49,7 @@ pub(crate) async fn show(
                 "no change of members is staged, and the ring is balanced\n{racks}{running}"
             ));
         }
-        Err(rejected) => return Err(CommandError::BadInput(rejected.to_string())),
+        Err(rejected) => return Err(rejected.into()),
     };
     super::addresses::check_addresses(&proposal)?;
     let durability = Durability::ask(client, &view, Assumptions::default());

@@ -49,7 +49,7 @@ pub(crate) async fn recover(
     let (answers, (view, _)) =
         join(Answers::ask_all(client), ClusterView::ask(client, STATUS_PATIENCE)).await;
     let Some(record) = latest(&answers.members).cloned() else {
-        return answers.into_record().map(drop);
+        return answers.into_present().map(drop);
     };
     check_lost(&record, lost, |node| !view.is_down(node))?;
     if let Some(decided) = answers.newest()
@@ -66,10 +66,9 @@ pub(crate) async fn recover(
         .map(|(node, members)| (*node, members.votes_as.unwrap_or(record.incarnation(*node))))
         .collect();
     let recovered = match is_followed(&record, &answers.members) {
-        true => recovered_record(&record, lost, &incarnations),
-        false => recover_accepted(&record, lost, &incarnations),
+        true => recovered_record(&record, lost, &incarnations)?,
+        false => recover_accepted(&record, lost, &incarnations)?,
     };
-    let recovered = recovered.map_err(|rejected| CommandError::BadInput(rejected.to_string()))?;
     check_silent(&recovered, lost, &answers.members)?;
     let tables = tables_at_risk(&record, lost);
     // Only the lost members may have known the cluster's very first rule, so the warning does not depend on the record.

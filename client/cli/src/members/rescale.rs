@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use quoit_admin::{
     Assumptions, Changes, ClusterView, Durability, KnownChanges, ReplicaChange, ReplicaPlan,
-    STATUS_PATIENCE, stored_name,
+    stored_name,
 };
 use quoit_client::{Client, TableSizes};
 use quoit_protocol::members::MembersChange;
@@ -13,7 +13,9 @@ use quoit_ring::{ClusterRecord, Epoch, Replicas};
 use serde_json::json;
 
 use super::answers::Present;
-use super::apply::{POLL_INTERVAL, STALLED_AFTER, UNANSWERED_MAX, check_name, unanswered_error};
+use super::apply::{
+    POLL_INTERVAL, STALLED_AFTER, changes_from, check_name, note_started, plan_waits, problem_lines,
+};
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
@@ -46,11 +48,6 @@ pub(crate) async fn stage(
         note(&format!("the table {name} keeps N={}", table.replicas_text()));
     }
     Ok(())
-}
-
-/// The plan for the staged changes of N, if it is the next one.
-pub(super) fn plan_of(record: &ClusterRecord) -> Result<Option<ReplicaPlan>, CommandError> {
-    ReplicaPlan::of(record).map_err(|rejected| CommandError::BadInput(rejected.to_string()))
 }
 
 /// `quoit plan`.
@@ -90,40 +87,28 @@ pub(super) async fn start(
         return output
             .json(&json!({ "plan": plan.name, "moves": plan.moves(), "finished": waits }));
     }
-    let state = match waits {
-        true => "has ended".to_owned(),
-        false => format!("runs: see `{} status`", command::client()),
-    };
-    note(&format!("{}; it {state}", plan.title()));
+    note_started(&plan.title(), waits);
     Ok(())
 }
 
 /// Waits until no change of N runs in a version from `epoch` on, and shows their progress.
 pub(super) async fn wait(client: &Client, epoch: Epoch) -> Result<(), CommandError> {
-    let (mut lines, mut known, mut unanswered) = (Lines::new(), KnownChanges::default(), 0);
+    let (mut lines, mut known) = (Lines::new(), KnownChanges::default());
     let (mut last, mut changed_at) = (String::new(), Instant::now());
     loop {
-        match Changes::ask(client, STATUS_PATIENCE).await.filter(|it| it.epoch >= epoch) {
-            Some(changes) => {
-                let running = changes.replica_changes().iter().filter(|it| it.is_applied());
-                let mut text = running.map(ReplicaChange::text).collect::<Vec<_>>().join("\n");
-                if text.is_empty() {
-                    return Ok(());
-                }
-                if text != last {
-                    (last, changed_at) = (text.clone(), Instant::now());
-                }
-                if changed_at.elapsed() >= STALLED_AFTER {
-                    let (view, _) = ClusterView::ask_reachable(client).await;
-                    let waits = known.add_to(view, client, STATUS_PATIENCE).await.plan_waits();
-                    waits.iter().for_each(|it| text.extend(["\n", it.render().trim_end()]));
-                }
-                lines.set(&text);
-                unanswered = 0;
-            }
-            None if unanswered >= UNANSWERED_MAX => return Err(unanswered_error()),
-            None => unanswered += 1,
+        let changes = changes_from(client, epoch).await?;
+        let running = changes.replica_changes().iter().filter(|it| it.is_applied());
+        let mut text = running.map(ReplicaChange::text).collect::<Vec<_>>().join("\n");
+        if text.is_empty() {
+            return Ok(());
         }
+        if text != last {
+            (last, changed_at) = (text.clone(), Instant::now());
+        }
+        if changed_at.elapsed() >= STALLED_AFTER {
+            text += &problem_lines(&plan_waits(client, &mut known).await);
+        }
+        lines.set(&text);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

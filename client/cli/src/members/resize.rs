@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use quoit_admin::{
-    Changes, ClusterView, KnownChanges, Proposal, STATUS_PATIENCE, count_text, names_text,
-};
+use quoit_admin::{Changes, ClusterView, KnownChanges, Proposal, count_text, names_text};
 use quoit_client::Client;
 use quoit_protocol::founding::Finding;
 use quoit_protocol::members::MembersChange;
@@ -18,7 +16,7 @@ use serde_json::json;
 
 use super::addresses::check_addresses;
 use super::answers::Present;
-use super::apply::approve_unattended;
+use super::apply::{approve_unattended, plan_waits, problem_lines};
 use super::init::{Findings, survey};
 use super::patience::Patience;
 use crate::arguments::ConnectionOptions;
@@ -189,10 +187,7 @@ async fn run(
 
 /// Says how many moves are left, and what keeps them from ending.
 async fn progress(client: &Client, moves: usize) -> String {
-    let (view, _) = ClusterView::ask_reachable(client).await;
-    let waits = KnownChanges::default().add_to(view, client, STATUS_PATIENCE).await.plan_waits();
-    let waits: String =
-        waits.iter().map(|wait| format!("\n{}", wait.render().trim_end())).collect();
+    let waits = problem_lines(&plan_waits(client, &mut KnownChanges::default()).await);
     format!("moves left: {}{waits}", count_text(moves as u64))
 }
 
@@ -204,12 +199,10 @@ async fn prepare(
 ) -> Result<Result<(MembersChange, String), String>, CommandError> {
     let mut restaged = record.clone();
     restaged.layout.iter_mut().for_each(|layout| layout.staged.clear());
-    let bad_input =
-        |rejected: quoit_ring::layout::Rejected| CommandError::BadInput(rejected.to_string());
     if !staged.is_empty() {
-        restaged = apply(&restaged, &Change::Stage(staged)).map_err(bad_input)?;
+        restaged = apply(&restaged, &Change::Stage(staged))?;
     }
-    let proposal = Proposal::of(&restaged).map_err(bad_input)?;
+    let proposal = Proposal::of(&restaged)?;
     // Addresses are used again, so one of the two nodes may be about to announce its new one.
     if let Err(error) = check_addresses(&proposal) {
         return Ok(Err(error.to_string()));

@@ -17,7 +17,7 @@ use quoit_ring::{ClusterRecord, NodeId, SEATS_WANTED, ShardCount, ShardId};
 use super::answers::Present;
 use crate::command;
 use crate::failure::CommandError;
-use crate::output::{Output, confirm, note};
+use crate::output::{Output, note, require_word};
 use crate::progress::Lines;
 use crate::render::Grid;
 use crate::status::AnswerTimeout;
@@ -177,13 +177,7 @@ fn confirm_split(count: ShardCount) -> Result<(), CommandError> {
          configuration again, and needs {} that the others can reach: after its own port, or from `[node] shard_port` on",
         count_of(u64::from(u32::from(count)) - 1, "further UDP port")
     );
-    let question = format!("{consequences}; type `{CONFIRMATION}` to continue:");
-    let refusal = match confirm(&question, CONFIRMATION) {
-        Some(true) => return Ok(()),
-        Some(false) => format!("not split: the word that was typed is not `{CONFIRMATION}`"),
-        None => format!("not split: {consequences}; to confirm, add --yes"),
-    };
-    Err(CommandError::BadInput(refusal))
+    require_word(CONFIRMATION, &consequences).map_err(|error| error.prefixed("not split"))
 }
 
 /// Waits until all living members serve with `count` shards, and shows the progress. `record` says which are dead.

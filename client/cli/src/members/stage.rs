@@ -181,11 +181,7 @@ pub(crate) async fn cancel(
     if !changes.replica_changes().is_empty() && !after.as_ref().is_some_and(turns_back) {
         text.push_str("; a change of N is left");
     }
-    let joining: Vec<NodeId> = staged_in(&before)
-        .iter()
-        .filter(|change| matches!(change, Staged::Join(_)))
-        .map(Staged::node)
-        .collect();
+    let joining = nodes_of(staged_in(&before), |change| matches!(change, Staged::Join(_)));
     if !joining.is_empty() {
         let nodes = list_text(&joining);
         text.push_str(&format!("; stop {nodes} now to prevent another request to join"));
@@ -196,8 +192,7 @@ pub(crate) async fn cancel(
 
 /// Checks that a node has staged its join.
 fn check_joining(record: &ClusterRecord, node: NodeId) -> Result<(), CommandError> {
-    let is_join = |change: &Staged| matches!(change, Staged::Join(member) if member.id == node);
-    if staged_in(record).iter().any(is_join) {
+    if record.staged_join(node).is_some() {
         return Ok(());
     }
     Err(CommandError::BadInput(if record.member(node).is_some() {
@@ -283,11 +278,7 @@ async fn stage(
     changes: Vec<Staged>,
     output: Output,
 ) -> Result<(), CommandError> {
-    let removed: Vec<NodeId> = changes
-        .iter()
-        .filter(|change| matches!(change, Staged::Remove(_)))
-        .map(Staged::node)
-        .collect();
+    let removed = nodes_of(&changes, |change| matches!(change, Staged::Remove(_)));
     let answer;
     let record = &present.record;
     let record = if changes.iter().all(|change| staged_in(record).contains(change)) {
@@ -315,6 +306,10 @@ fn staged_note(staged: &[Staged], removed: &[NodeId]) -> String {
     }
     text.push_str(&format!("\nto see what follows from that: {} plan", command::client()));
     text
+}
+
+fn nodes_of(changes: &[Staged], is_wanted: fn(&Staged) -> bool) -> Vec<NodeId> {
+    changes.iter().filter(|change| is_wanted(change)).map(Staged::node).collect()
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
-use quoit_admin::{bytes_text, count_of, count_text, datacenters_json, list_text, uptime_text};
+use quoit_admin::{
+    ask_nodes, bytes_text, count_of, count_text, datacenters_json, list_text, uptime_text,
+};
 use quoit_client::{Client, StatusError};
 use quoit_protocol::AskRepair;
 use quoit_protocol::status::{ExchangeStatus, NodeStatus, RepairStatus, VnodeRepair};
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::command;
 use crate::failure::CommandError;
+use crate::members::member_ids;
 use crate::output::{Output, note};
 use crate::progress::Steps;
 use crate::render::Grid;
@@ -83,14 +85,10 @@ impl Answers {
     /// # Errors
     /// [`CommandError::Forbidden`], if no member answers and this client's role does not allow the request.
     async fn ask(client: &Client, what: AskRepair) -> Result<Self, CommandError> {
-        let record = client.record();
-        let asked = record.members.iter().map(|member| async move {
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.repair(member.id, what)).await;
-            (member.id, answer.ok())
-        });
+        let ask = |node| client.repair(node, what);
         let mut answers = Self { nodes: BTreeMap::new(), silent: Vec::new() };
         let mut forbidden = None;
-        for (id, answer) in join_all(asked).await {
+        for (id, answer) in ask_nodes(member_ids(client), ANSWER_TIMEOUT, ask).await {
             if let Some(Err(error @ StatusError::Forbidden { .. })) = &answer {
                 forbidden = Some(CommandError::Forbidden(error.to_string()));
             }

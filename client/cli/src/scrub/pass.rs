@@ -11,6 +11,7 @@ use quoit_ring::NodeId;
 
 use crate::command;
 use crate::failure::{CommandError, one_line};
+use crate::members::member_ids;
 use crate::output::Output;
 use crate::status::AnswerTimeout;
 
@@ -38,8 +39,7 @@ pub(super) async fn run(
     arguments: &RunArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let members = || client.record().members.iter().map(|member| member.id).collect();
-    let nodes: Vec<NodeId> = arguments.node.map_or_else(members, |node| vec![node]);
+    let nodes = arguments.node.map_or_else(|| member_ids(client), |node| vec![node]);
     let answers = join_all(nodes.iter().map(|node| client.run_scrub(*node))).await;
     let (mut begun, mut failures) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.iter().zip(answers) {

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
-use quoit_admin::{count_of, list_text};
+use quoit_admin::{ask_nodes, count_of, list_text, successes};
 use quoit_client::{Client, FailureCode};
 use quoit_protocol::snapshot::{Origin, PartGaps};
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
 
-use super::{ANSWER_TIMEOUT, members};
+use super::{ANSWER_TIMEOUT, member_ids};
 use crate::command;
 
 /// What is wrong with each snapshot that is not whole, by name.
@@ -28,11 +27,9 @@ impl Gaps {
     /// Asks these nodes which snapshots they have parts of. No gap is reported for a node that does not answer, or whose
     /// version does not know the request.
     pub(super) async fn ask(client: &Client, nodes: impl Iterator<Item = NodeId>) -> Self {
-        let asked = nodes.map(|node| async move {
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.snapshot_origins(node)).await;
-            Some((node, answer.ok()?.ok()?.snapshots))
-        });
-        Self::of(&join_all(asked).await.into_iter().flatten().collect(), &members(client))
+        let answers = ask_nodes(nodes, ANSWER_TIMEOUT, |node| client.snapshot_origins(node)).await;
+        let origins = successes(answers).into_iter().map(|(node, it)| (node, it.snapshots));
+        Self::of(&origins.collect(), &member_ids(client))
     }
 
     fn of(answers: &BTreeMap<NodeId, Vec<Origin>>, members: &[NodeId]) -> Self {
@@ -86,18 +83,15 @@ pub(super) async fn part_gaps(
     name: &str,
     nodes: impl Iterator<Item = NodeId>,
 ) -> Vec<(NodeId, Result<PartGaps, String>)> {
-    let asked = nodes.map(|node| async move {
-        let gaps =
-            match tokio::time::timeout(ANSWER_TIMEOUT, client.snapshot_gaps(node, name)).await {
-                Ok(Err(error)) if matches!(error.refusal(), Some((FailureCode::Protocol, _))) => {
-                    Ok(PartGaps::default())
-                }
-                Ok(answer) => answer.map_err(|error| crate::failure::one_line(&error)),
-                Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
-            };
-        (node, gaps)
+    let answers = ask_nodes(nodes, ANSWER_TIMEOUT, |node| client.snapshot_gaps(node, name)).await;
+    let gaps = answers.into_iter().map(|(node, answer)| match answer {
+        Some(Err(error)) if matches!(error.refusal(), Some((FailureCode::Protocol, _))) => {
+            (node, Ok(PartGaps::default()))
+        }
+        Some(answer) => (node, answer.map_err(|error| crate::failure::one_line(&error))),
+        None => (node, Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
     });
-    join_all(asked).await
+    gaps.collect()
 }
 
 /// Describes the gaps of a part; `None` if it has none.
