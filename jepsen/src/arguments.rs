@@ -12,7 +12,6 @@ use crate::checker::Model;
 use crate::cluster::{NODES_MAX, NetworkKind};
 use crate::datacenters::{DATACENTERS_MAX, DISTANCE_MS_MAX};
 use crate::nemesis::{Nemesis, SHARDS_MAX};
-use crate::stories;
 use crate::workload::Workload;
 
 /// Maximum number of client processes in a test.
@@ -21,6 +20,8 @@ const CONCURRENCY_MAX: u16 = 1_000;
 const RATE_MAX: f64 = 100_000.0;
 /// Maximum duration of a test or a matrix, in seconds.
 const TIME_MAX: u64 = 24 * 60 * 60;
+/// Number of stories.
+pub(crate) const STORIES: u8 = 5;
 
 /// Test real clusters of Quoit under faults, and check the consistency of their answers.
 #[derive(Debug, Parser)]
@@ -146,7 +147,7 @@ pub(crate) struct PlantedArguments {
 #[derive(Debug, Args)]
 pub(crate) struct StoriesArguments {
     /// Play only this story.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(stories::COUNT)))]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(STORIES)))]
     pub(crate) only: Option<u8>,
     /// How long the story of backups repeats its faults, in seconds. Each fault occurs at least once.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]

@@ -17,9 +17,7 @@ use quoit_client::with_sources;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::arguments::{
-    Arguments, Command, CommonArguments, PlantedArguments, StoriesArguments, TestArguments,
-};
+use crate::arguments::{Arguments, Command, CommonArguments, TestArguments};
 use crate::checker::{self, Model};
 use crate::cluster::{
     ClusterError, Disk, DiskKind, NetworkKind, Program, namespaces, new_directory,
@@ -28,7 +26,6 @@ use crate::datacenters::Datacenters;
 use crate::history::{edn, json, number};
 use crate::nemesis::Nemesis;
 use crate::runner::{self, TestOptions, TestRun};
-use crate::stories::StoryOptions;
 use crate::workload::Workload;
 use crate::{matrix, planted, report, stories};
 
@@ -43,20 +40,17 @@ pub fn run() -> ExitCode {
     let done = match Arguments::parse().command {
         Command::Test(arguments) => test(arguments),
         Command::All(mut arguments) => {
-            let seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-            let time = Duration::from_secs(arguments.time);
+            let seed = seed_or_random(arguments.seed);
             // Check the rights before the first test, so that a problem is reported once and not for
             // every test.
             check_rights(&arguments.common)
                 .and_then(|()| planted::choose_program(&mut arguments.common))
-                .and_then(|_| matrix::run(time, seed, &arguments))
+                .and_then(|_| matrix::run(&arguments, seed))
         }
-        Command::Planted(PlantedArguments { time, only, seed, common }) => check_rights(&common)
-            .and_then(|()| planted::run(Duration::from_secs(time), &only, seed, &common)),
-        Command::Stories(StoriesArguments { only, time, seed, quoit, out }) => {
-            let seed = seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-            stories::run(&StoryOptions { only, quoit, out, time: Duration::from_secs(time), seed })
+        Command::Planted(arguments) => {
+            check_rights(&arguments.common).and_then(|()| planted::run(&arguments))
         }
+        Command::Stories(arguments) => stories::run(&arguments, seed_or_random(arguments.seed)),
         Command::List => {
             list();
             Ok(true)
@@ -71,6 +65,10 @@ pub fn run() -> ExitCode {
             ExitCode::from(NOT_RUN)
         }
     }
+}
+
+fn seed_or_random(seed: Option<u64>) -> u64 {
+    seed.unwrap_or_else(|| fastrand::u64(..1 << 32))
 }
 
 fn check_rights(common: &CommonArguments) -> Result<(), Box<dyn Error>> {
@@ -156,7 +154,7 @@ async fn test_inside(
         Some(path) => Some(Program::find(Some(path.as_path())).await?),
         None => None,
     };
-    let seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
+    let seed = seed_or_random(arguments.seed);
     let name = format!("{}-{}", arguments.workload.name(), arguments.nemesis.name());
     let directory = new_directory(common.out.as_deref(), &format!("{name}-{seed}"))?;
     let options = TestOptions {
@@ -208,11 +206,9 @@ fn finish(options: &TestOptions, run: TestRun) -> Result<bool, Box<dyn Error>> {
             );
             Ok(false)
         }
-        Some(cluster_error @ ClusterError::Wrong(_)) => {
-            eprintln!("quoit-jepsen: {}", with_sources(&cluster_error));
-            Ok(false)
+        Some(error) if verdict.is_valid() && !matches!(error, ClusterError::Wrong(_)) => {
+            Err(error.into())
         }
-        Some(cluster_error) if verdict.is_valid() => Err(cluster_error.into()),
         Some(cluster_error) => {
             eprintln!("quoit-jepsen: {}", with_sources(&cluster_error));
             Ok(false)

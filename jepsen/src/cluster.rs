@@ -35,6 +35,7 @@ pub(crate) use node::Node;
 pub(crate) use program::Program;
 
 use crate::datacenters::Datacenters;
+use crate::retry::retry;
 
 /// Maximum number of nodes: a node's number is part of its address and its ports.
 pub(crate) const NODES_MAX: u16 = 15;
@@ -218,11 +219,8 @@ impl Cluster {
 
     /// Adds a section to the configuration of each member, for its next start.
     pub(crate) fn add_settings(&self, section: &str) -> Result<(), ClusterError> {
-        self.inside().into_iter().try_for_each(|at| {
-            let path = self.nodes[at].configuration();
-            let text = fs::read_to_string(&path).map_err(file("read", &path))?;
-            fs::write(&path, format!("{section}\n{text}")).map_err(file("written", &path))
-        })
+        let add = |text: &str| format!("{section}\n{text}");
+        self.inside().into_iter().try_for_each(|at| self.nodes[at].edit_configuration(add))
     }
 
     /// Cuts the power of nodes at the same time. Returns what was not synced.
@@ -269,22 +267,14 @@ impl Cluster {
 
     /// Connects a client, and tries again until [`READY_TIMEOUT`] has passed.
     async fn connect(&self, builder: &ClientBuilder) -> Result<Client, ClusterError> {
-        let began = Instant::now();
-        loop {
-            match builder.clone().connect().await {
-                Ok(client) => return Ok(client),
-                Err(error) if began.elapsed() > READY_TIMEOUT => {
-                    return Err(self.not_ready(READY_TIMEOUT, error.to_string()));
-                }
-                Err(_) => sleep(POLL).await,
-            }
-        }
+        let connected = retry(READY_TIMEOUT, POLL, async || builder.clone().connect().await).await;
+        connected.map_err(|error| self.not_ready(READY_TIMEOUT, error.to_string()))
     }
 
     /// The common settings of all clients.
     pub(crate) fn builder(&self) -> Result<ClientBuilder, ClusterError> {
         let builder = ClientBuilder::from_directory(&self.client_directory);
-        let builder = builder.map_err(|error| ClusterError::Program(error.to_string()))?;
+        let builder = builder.map_err(ClusterError::program)?;
         Ok(builder.request_timeout(REQUEST_TIMEOUT).name("quoit-jepsen"))
     }
 
@@ -338,7 +328,7 @@ impl Cluster {
         arguments: &[&str],
         timeout: Duration,
     ) -> Result<(), ClusterError> {
-        self.program.operate(&self.client_directory, arguments, timeout).await
+        self.program.output(&self.client_directory, arguments, timeout).await.map(drop)
     }
 }
 

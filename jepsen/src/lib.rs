@@ -174,6 +174,7 @@ mod planted;
 mod recorder;
 mod relay;
 mod report;
+mod retry;
 mod runner;
 pub mod s3_server;
 mod sdk;

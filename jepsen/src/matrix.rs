@@ -159,13 +159,10 @@ const NOT_RUN: &str = "not run: no time left";
 ///
 /// # Errors
 /// If a test could not be run.
-pub(crate) fn run(
-    time: Duration,
-    seed: u64,
-    arguments: &AllArguments,
-) -> Result<bool, Box<dyn Error>> {
+pub(crate) fn run(arguments: &AllArguments, seed: u64) -> Result<bool, Box<dyn Error>> {
     let AllArguments { first, changes, tracked, transactions, objects, old, common, .. } =
         arguments;
+    let time = Duration::from_secs(arguments.time);
     let began = Instant::now();
     let has_root = common.network == NetworkKind::Namespaces;
     let volatile_disks = Disk::check();

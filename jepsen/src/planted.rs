@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use quoit_planted::{Catalog, FaultyCopy, Program};
 
-use crate::arguments::CommonArguments;
+use crate::arguments::{CommonArguments, PlantedArguments};
 use crate::matrix;
 use crate::nemesis::Nemesis;
 use crate::workload::Workload;
@@ -32,12 +32,9 @@ struct Case<'a> {
 ///
 /// # Errors
 /// If a test could not be run.
-pub(crate) fn run(
-    time: Duration,
-    only: &[String],
-    seed: u64,
-    common: &CommonArguments,
-) -> Result<bool, Box<dyn Error>> {
+pub(crate) fn run(arguments: &PlantedArguments) -> Result<bool, Box<dyn Error>> {
+    let PlantedArguments { time, only, seed, common } = arguments;
+    let time = Duration::from_secs(*time);
     let catalog = Catalog::load()?;
     let cases = cases(&catalog)?;
     if let Some(unknown) = only.iter().find(|name| !cases.iter().any(|case| case.bug == **name)) {
@@ -63,7 +60,7 @@ pub(crate) fn run(
         };
         let extra_arguments = ["--nodes".to_owned(), nodes.to_string(), "--until-found".to_owned()];
         let code =
-            matrix::run_test(*workload, *nemesis, time, seed, &own_arguments, &extra_arguments)?;
+            matrix::run_test(*workload, *nemesis, time, *seed, &own_arguments, &extra_arguments)?;
         let test = format!("{} + {}, {nodes} nodes", workload.name(), nemesis.name());
         let folder_of_test = format!("{}-{}", workload.name(), nemesis.name());
         let result = match code {

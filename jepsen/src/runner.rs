@@ -261,9 +261,7 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
     let table = quoit_client::TableOptions { replication, read_level, write_level, ..table };
     let (workload, name) = (options.workload, options.workload.name());
     if workload == Workload::Volume {
-        return Volume::create(client, name, table)
-            .await
-            .map_err(|error| ClusterError::Program(error.to_string()));
+        return Volume::create(client, name, table).await.map_err(ClusterError::program);
     }
     // Old nodes know neither schemas nor tracked tables. After an upgrade, the observers turn the feed on.
     let are_nodes_new = options.old_program.is_none();
@@ -280,7 +278,7 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
         }
         made => made,
     };
-    made.map_err(|error| ClusterError::Program(error.to_string()))
+    made.map_err(ClusterError::program)
 }
 
 /// The table. Waits until the node that this client asks knows it.
@@ -288,12 +286,8 @@ async fn table_of(client: &Client, name: &str) -> Result<Table, ClusterError> {
     let until = Instant::now() + TABLE_TIMEOUT;
     loop {
         match client.table(name).await {
-            Ok(table) => return Ok(table),
-            Err(error @ TableError::Unknown { .. }) if Instant::now() > until => {
-                return Err(ClusterError::Program(error.to_string()));
-            }
-            Err(TableError::Unknown { .. }) => sleep(TABLE_PAUSE).await,
-            Err(error) => return Err(ClusterError::Program(error.to_string())),
+            Err(TableError::Unknown { .. }) if Instant::now() <= until => sleep(TABLE_PAUSE).await,
+            ended => return ended.map_err(ClusterError::program),
         }
     }
 }

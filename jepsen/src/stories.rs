@@ -16,25 +16,25 @@ use std::error::Error;
 use std::fmt::Display;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use quoit_client::{Client, Table, with_sources};
 use serde_json::Value as Json;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
+use crate::arguments::{STORIES, StoriesArguments};
 use crate::cluster::{
     Cluster, ClusterError, ClusterOptions, DiskKind, NetworkKind, Program, namespaces,
     new_directory,
 };
 use crate::datacenters::{Datacenters, NODES_EACH};
+use crate::retry::retry;
 
-/// Number of stories.
-pub(crate) const COUNT: u8 = 5;
 /// What each story is about, in the order of their numbers, which count from 1.
-const SUBJECTS: [&str; COUNT as usize] = [
+const SUBJECTS: [&str; STORIES as usize] = [
     "clusters over two datacenters are made",
     "each level waits for the datacenters that it names",
     "a datacenter is cut off, burns, and is replaced",
@@ -50,42 +50,28 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Deadline for a command of an operator.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Which stories to play, and with what.
-pub(crate) struct StoryOptions {
-    /// The number of the only story; `None` for all.
-    pub(crate) only: Option<u8>,
-    /// The `quoit` program; `None` for the one beside this program.
-    pub(crate) quoit: Option<PathBuf>,
-    /// The folder for the files of the nodes; `None` for a new one.
-    pub(crate) out: Option<PathBuf>,
-    /// How long the story of backups repeats its faults.
-    pub(crate) time: Duration,
-    /// Seed of that story's random choices.
-    pub(crate) seed: u64,
-}
-
 /// Plays one story, or all of them. Returns whether all steps have succeeded.
 ///
 /// # Errors
 /// If a story cannot be played.
-pub(crate) fn run(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
-    let Some(number) = options.only else { return play_all(options) };
+pub(crate) fn run(options: &StoriesArguments, seed: u64) -> Result<bool, Box<dyn Error>> {
+    let Some(number) = options.only else { return play_all(options, seed) };
     if !namespaces::is_inside() {
         namespaces::enter(&[])?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(play(number, options))
+    runtime.block_on(play(number, options, seed))
 }
 
 /// Plays all stories, each in a process of its own.
-fn play_all(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
+fn play_all(options: &StoriesArguments, seed: u64) -> Result<bool, Box<dyn Error>> {
     namespaces::check()?;
     let mut is_valid = true;
-    for number in 1..=COUNT {
+    for number in 1..=STORIES {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["stories", "--only", &number.to_string()]);
-        command.args(["--time", &options.time.as_secs().to_string()]);
-        command.args(["--seed", &options.seed.to_string()]);
+        command.args(["--time", &options.time.to_string()]);
+        command.args(["--seed", &seed.to_string()]);
         if let Some(quoit) = &options.quoit {
             command.arg("--quoit").arg(quoit);
         }
@@ -101,7 +87,7 @@ fn play_all(options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
     Ok(is_valid)
 }
 
-async fn play(number: u8, options: &StoryOptions) -> Result<bool, Box<dyn Error>> {
+async fn play(number: u8, options: &StoriesArguments, seed: u64) -> Result<bool, Box<dyn Error>> {
     let program = Program::find(options.quoit.as_deref()).await?;
     let directory = new_directory(options.out.as_deref(), &format!("story-{number}"))?;
     let subject = SUBJECTS[usize::from(number) - 1];
@@ -112,7 +98,7 @@ async fn play(number: u8, options: &StoryOptions) -> Result<bool, Box<dyn Error>
             2 => levels::play(&program, &directory).await,
             3 => cut::play(&program, &directory).await,
             4 => traffic::play(&program, &directory).await,
-            _ => backups::play(&program, &directory, options.time, options.seed).await,
+            _ => backups::play(&program, &directory, Duration::from_secs(options.time), seed).await,
         }
     };
     let ended = tokio::select! {
@@ -171,29 +157,25 @@ async fn step<T>(
 
 /// Repeats an attempt until it succeeds, or [`PATIENCE`] has passed.
 async fn eventually<T>(
-    mut attempt: impl AsyncFnMut() -> Result<T, ClusterError>,
+    attempt: impl AsyncFnMut() -> Result<T, ClusterError>,
 ) -> Result<T, ClusterError> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if began.elapsed() < PATIENCE => sleep(PAUSE).await,
-            ended => return ended,
-        }
-    }
+    retry(PATIENCE, PAUSE, attempt).await
 }
 
-/// Starts a cluster with three hosts in each datacenter, and waits until it is ready. The first `members` hosts have a
-/// node.
+/// Starts a cluster with three hosts in each datacenter, and waits until it is ready. Only the hosts in the first two
+/// datacenters have a node.
 async fn start(
     program: &Program,
     directory: &Path,
     datacenters: Datacenters,
-    members: u16,
 ) -> Result<Cluster, ClusterError> {
-    let options = cluster_options(program, directory, datacenters, members);
-    let mut cluster = Cluster::prepare(&options).await?;
-    cluster.start_and_connect().await?;
-    Ok(cluster)
+    let options = cluster_options(program, directory, datacenters, 6);
+    step("six nodes in two datacenters start", async {
+        let mut cluster = Cluster::prepare(&options).await?;
+        cluster.start_and_connect().await?;
+        Ok(cluster)
+    })
+    .await
 }
 
 fn cluster_options(

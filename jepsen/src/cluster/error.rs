@@ -46,6 +46,13 @@ pub(crate) enum ClusterError {
     NotReady { after: Duration, why: String },
 }
 
+impl ClusterError {
+    /// Converts the error of a step without which the test cannot run, for `map_err`.
+    pub(crate) fn program(error: impl ToString) -> Self {
+        Self::Program(error.to_string())
+    }
+}
+
 /// Converts an I/O error of an operation on `path`, for `map_err`. `action` is a participle such as
 /// "written".
 pub(crate) fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ClusterError {

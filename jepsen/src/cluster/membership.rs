@@ -1,14 +1,12 @@
 //! Hosts whose nodes join and leave the cluster, with the commands that operators use.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use quoit_client::{Client, ClusterRecord, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::error::file;
-use super::{Cluster, ClusterError, POLL, Program, settings};
+use super::{Cluster, ClusterError, POLL, settings};
+use crate::retry::retry;
 
 /// Number of members below which none leaves: the N of the tables.
 pub(crate) const MEMBERS_MIN: u16 = 3;
@@ -103,15 +101,13 @@ impl Cluster {
         let invited =
             self.program.ca_invite(&self.authority, &name, address, &zone, directory, &contacts);
         invited.await?;
-        let path = self.nodes[at].configuration();
-        let invitation = fs::read_to_string(&path).map_err(file("read", &path))?;
         // A node behind the relay listens on another address than the one that others use.
         let (listen, distance) = (self.network.listen(at), self.datacenters.distance_line());
         let listen = format!("listen = \"{listen}\"\nadvertise = \"{address}\"\n{distance}");
-        let invitation = invitation.replace(&format!("listen = \"{address}\""), listen.trim_end());
         let settings = settings(&self.network, at, self.http_lines, self.repair_interval_seconds);
-        let text = invitation + "\n" + &settings;
-        fs::write(&path, text).map_err(file("written", &path))?;
+        self.nodes[at].edit_configuration(|text| {
+            text.replace(&format!("listen = \"{address}\""), listen.trim_end()) + "\n" + &settings
+        })?;
         self.nodes[at].standing = Standing::Member;
         self.start(at)?;
         self.run_until_done(&["join", &name]).await
@@ -174,14 +170,8 @@ impl Cluster {
 
     /// The nodes that decide about members and tables. No fault may be active.
     pub(crate) async fn voters(&self, client: &Client) -> Result<Vec<NodeId>, ClusterError> {
-        let began = Instant::now();
-        while began.elapsed() < CHANGE_TIMEOUT {
-            match self.agreed_record(client).await {
-                Some(record) => return Ok(record.voters),
-                None => sleep(POLL).await,
-            }
-        }
-        Err(self.not_ready(CHANGE_TIMEOUT, "the members have different records".to_owned()))
+        let record = self.wait_for_record(client, "the members have different records", |_| true);
+        Ok(record.await?.voters)
     }
 
     /// Starts the plan for all staged changes. In a sloppy table, a dead node alone may have some writes, and the
@@ -201,7 +191,11 @@ impl Cluster {
         count: usize,
     ) -> impl Future<Output = Result<(), ClusterError>> + use<> {
         let (program, client) = (self.program.clone(), self.client_directory.clone());
-        async move { run_until_done(&program, &client, &["shards", &count.to_string(), "--yes"]).await }
+        async move {
+            let arguments = ["shards", &count.to_string(), "--yes"];
+            let run = async || program.output(&client, &arguments, CHANGE_TIMEOUT).await;
+            retry(CHANGE_TIMEOUT, POLL, run).await.map(drop)
+        }
     }
 
     /// Waits until all members know that a table has this N, and that the plan has ended. No fault may be active.
@@ -211,25 +205,29 @@ impl Cluster {
         table: &str,
         n: u8,
     ) -> Result<(), ClusterError> {
-        let has_ended = |record: ClusterRecord| {
+        let has_ended = |record: &ClusterRecord| {
             let has_n = record.tables.iter().any(|it| it.name == table && it.replicas_max() == n);
-            has_n && record.layout.is_none_or(|layout| layout.rescalings.is_empty())
+            has_n && record.layout.as_ref().is_none_or(|layout| layout.rescalings.is_empty())
         };
-        let began = Instant::now();
-        while !self.agreed_record(client).await.is_some_and(has_ended) {
-            if began.elapsed() > CHANGE_TIMEOUT {
-                return Err(
-                    self.not_ready(CHANGE_TIMEOUT, format!("the change to N = {n} does not end"))
-                );
-            }
-            sleep(POLL).await;
-        }
-        Ok(())
+        let why = format!("the change to N = {n} does not end");
+        self.wait_for_record(client, &why, has_ended).await.map(drop)
+    }
+
+    /// Waits until all members agree on a wanted record. `why` is the reason in the error.
+    async fn wait_for_record(
+        &self,
+        client: &Client,
+        why: &str,
+        is_wanted: impl Fn(&ClusterRecord) -> bool,
+    ) -> Result<ClusterRecord, ClusterError> {
+        let ask = async || self.agreed_record(client).await.filter(&is_wanted).ok_or(why);
+        let record = retry(CHANGE_TIMEOUT, POLL, ask).await;
+        record.map_err(|why| self.not_ready(CHANGE_TIMEOUT, why.to_owned()))
     }
 
     /// Cancels the running plan. Returns `false` if the plan has ended already, or if no node answers.
     pub(crate) async fn cancel(&self) -> bool {
-        self.program.operate(&self.client_directory, &["cancel"], CHANGE_TIMEOUT).await.is_ok()
+        self.operate(&["cancel"], CHANGE_TIMEOUT).await.is_ok()
     }
 
     /// Completes all changes of members, also those that a cancelled plan or an interrupted test has
@@ -313,32 +311,14 @@ impl Cluster {
         let contacts: Vec<String> =
             members.iter().map(|at| format!("\"{}\"", self.network.address(*at))).collect();
         for at in members {
-            let path = self.nodes[at].configuration();
-            let text = fs::read_to_string(&path).map_err(file("read", &path))?;
-            let text = with_contacts(&text, &contacts.join(", "));
-            fs::write(&path, text).map_err(file("written", &path))?;
+            self.nodes[at].edit_configuration(|text| with_contacts(text, &contacts.join(", ")))?;
         }
         Ok(())
     }
 
     /// Runs a command of an operator, and repeats it while it fails: nodes may still be recovering.
     async fn run_until_done(&self, arguments: &[&str]) -> Result<(), ClusterError> {
-        run_until_done(&self.program, &self.client_directory, arguments).await
-    }
-}
-
-/// Repeats a command until it succeeds, or the time for a change has passed.
-async fn run_until_done(
-    program: &Program,
-    client: &Path,
-    arguments: &[&str],
-) -> Result<(), ClusterError> {
-    let began = Instant::now();
-    loop {
-        match program.operate(client, arguments, CHANGE_TIMEOUT).await {
-            Err(_) if began.elapsed() < CHANGE_TIMEOUT => sleep(POLL).await,
-            ended => return ended,
-        }
+        retry(CHANGE_TIMEOUT, POLL, async || self.operate(arguments, CHANGE_TIMEOUT).await).await
     }
 }
 

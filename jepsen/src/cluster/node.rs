@@ -94,6 +94,16 @@ impl Node {
         self.directory.join("quoit.toml")
     }
 
+    /// Replaces the text of the configuration, for the next start.
+    pub(super) fn edit_configuration(
+        &self,
+        edit: impl FnOnce(&str) -> String,
+    ) -> Result<(), ClusterError> {
+        let path = self.configuration();
+        let text = fs::read_to_string(&path).map_err(file("read", &path))?;
+        fs::write(&path, edit(&text)).map_err(file("written", &path))
+    }
+
     pub(crate) fn data(&self) -> PathBuf {
         self.data_of(0)
     }

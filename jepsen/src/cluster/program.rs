@@ -111,16 +111,6 @@ impl Program {
         self.run(&arguments, COMMAND_TIMEOUT).await.map(drop)
     }
 
-    /// Runs a command of an operator.
-    pub(super) async fn operate(
-        &self,
-        client: &Path,
-        arguments: &[&str],
-        timeout: Duration,
-    ) -> Result<(), ClusterError> {
-        self.output(client, arguments, timeout).await.map(drop)
-    }
-
     /// Runs a command of an operator, and returns what it prints.
     ///
     /// # Errors

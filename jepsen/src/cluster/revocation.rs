@@ -18,13 +18,13 @@ impl Cluster {
         let (authority, certificate) =
             (self.authority.to_string_lossy(), certificate.to_string_lossy());
         let arguments = ["ca", "revoke", "--strict", "--dir", &authority, &certificate];
-        self.program.operate(&self.client_directory, &arguments, READY_TIMEOUT).await
+        self.operate(&arguments, READY_TIMEOUT).await
     }
 
     /// Checks that each node refuses the client of [`Cluster::revoke_a_client`].
     pub(crate) async fn check_revocation(&self) -> Result<(), ClusterError> {
         let builder = ClientBuilder::from_directory(self.revoked_directory());
-        let builder = builder.map_err(|error| ClusterError::Program(error.to_string()))?;
+        let builder = builder.map_err(ClusterError::program)?;
         let began = Instant::now();
         for at in self.inside() {
             let node = self.nodes[at].id();

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quoit_client::{Client, KeyCondition, with_sources};
-use tokio::time::{Instant, sleep};
 
 use super::{Cluster, ClusterError, POLL};
+use crate::retry::retry;
 
 /// Deadline for the cluster's answer to a change of members, or to a transaction.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ impl Cluster {
         let mut found = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {
             let help = [command, "--help"];
-            let asked = node.program().operate(&self.client_directory, &help, ANSWER_TIMEOUT);
+            let asked = node.program().output(&self.client_directory, &help, ANSWER_TIMEOUT);
             if !node.runs(&self.program) && asked.await.is_err() {
                 found.push(at);
             }
@@ -45,32 +45,19 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError::Wrong`].
     pub(crate) async fn check_change_of_members(&self, old: &[usize]) -> Result<(), ClusterError> {
-        let began = Instant::now();
-        loop {
-            let client = &self.client_directory;
-            let answer = self.program.operate(client, &CHANGE, ANSWER_TIMEOUT).await;
-            let why = match (answer, old) {
-                (Ok(()), []) => {
-                    return self.program.operate(client, &["cancel"], ANSWER_TIMEOUT).await;
-                }
-                (Ok(()), _) => {
-                    let text = "members were changed although a node runs an earlier version";
-                    return Err(ClusterError::Wrong(text.to_owned()));
-                }
-                (Err(error), _) => error.to_string(),
-            };
-            let names_old =
-                |at: &usize| why.contains(&format!("{} {REASON}", self.nodes[*at].id()));
-            if old.iter().any(names_old) {
-                return Ok(());
-            }
-            // Nodes that have just started may not have connected yet.
-            if began.elapsed() > ANSWER_TIMEOUT {
-                let text = format!("the answer to a change of members is not as expected: {why}");
-                return Err(ClusterError::Wrong(text));
-            }
-            sleep(POLL).await;
+        let names_old = |why: &str| {
+            old.iter().any(|at| why.contains(&format!("{} {REASON}", self.nodes[*at].id())))
+        };
+        let change =
+            async || self.operate(&CHANGE, ANSWER_TIMEOUT).await.map_err(|it| it.to_string());
+        if is_refused("a change of members", change, names_old).await? {
+            return Ok(());
         }
+        if !old.is_empty() {
+            let text = "members were changed although a node runs an earlier version";
+            return Err(ClusterError::Wrong(text.to_owned()));
+        }
+        self.operate(&["cancel"], ANSWER_TIMEOUT).await
     }
 
     /// Checks that a transaction in this table is refused with the reason while a node runs a version without transactions, and
@@ -84,28 +71,29 @@ impl Cluster {
         table: &str,
     ) -> Result<(), ClusterError> {
         let has_old_nodes = !self.nodes_without("transact").await.is_empty();
-        let table =
-            client.table(table).await.map_err(|error| ClusterError::Program(error.to_string()))?;
+        let table = client.table(table).await.map_err(ClusterError::program)?;
         let transaction = client.transaction().check(&table, "unused", KeyCondition::Absent);
-        let began = Instant::now();
-        loop {
-            let why = match transaction.run().await {
-                Ok(_) if has_old_nodes => {
-                    let text = "a transaction was done although a node runs an earlier version";
-                    return Err(ClusterError::Wrong(text.to_owned()));
-                }
-                Ok(_) => return Ok(()),
-                Err(error) => with_sources(&error),
-            };
-            if has_old_nodes && why.contains(REASON) {
-                return Ok(());
-            }
-            if began.elapsed() > ANSWER_TIMEOUT {
-                return Err(ClusterError::Wrong(format!(
-                    "the answer to a transaction is not as expected: {why}"
-                )));
-            }
-            sleep(POLL).await;
+        let run = async || transaction.run().await.map_err(|error| with_sources(&error));
+        let is_expected = |why: &str| has_old_nodes && why.contains(REASON);
+        if !is_refused("a transaction", run, is_expected).await? && has_old_nodes {
+            let text = "a transaction was done although a node runs an earlier version";
+            return Err(ClusterError::Wrong(text.to_owned()));
         }
+        Ok(())
     }
+}
+
+/// Whether a request is refused with an expected reason; `false` if the request succeeds. After any other failure the request
+/// is repeated: nodes that have just started may not have connected yet.
+async fn is_refused<T>(
+    what: &str,
+    request: impl AsyncFn() -> Result<T, String>,
+    is_expected: impl Fn(&str) -> bool,
+) -> Result<bool, ClusterError> {
+    let attempt = async || match request().await {
+        Ok(_) => Ok(false),
+        Err(why) if is_expected(&why) => Ok(true),
+        Err(why) => Err(format!("the answer to {what} is not as expected: {why}")),
+    };
+    retry(ANSWER_TIMEOUT, POLL, attempt).await.map_err(ClusterError::Wrong)
 }

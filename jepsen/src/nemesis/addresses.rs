@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::selection::{names, shuffled};
 use super::{Scene, process};
 use crate::cluster::{Cluster, ClusterError, PLACES, READY_TIMEOUT};
+use crate::retry::retry;
 
 /// The table in which the time until requests succeed is measured. No workload uses it.
 const TABLE: &str = "addresses";
@@ -27,9 +28,8 @@ pub(super) async fn prepare(cluster: &Cluster, client: &Client) -> Result<Table,
     let replication = u8::try_from(cluster.nodes_in(0).len().min(3)).expect("it is at most 3");
     let options = TableOptions { replication, ..TableOptions::default() };
     let made = client.create_table(TABLE, options).await;
-    made.map_err(|error| ClusterError::Program(error.to_string()))?;
-    let table =
-        client.table(TABLE).await.map_err(|error| ClusterError::Program(error.to_string()))?;
+    made.map_err(ClusterError::program)?;
+    let table = client.table(TABLE).await.map_err(ClusterError::program)?;
     Ok(table.with_read_level(Level::Quorum).with_write_level(Level::Quorum).with_timeout(TIMEOUT))
 }
 
@@ -108,14 +108,11 @@ async fn until_quorums(table: &Table, since: Instant) -> Result<Duration, String
             .map_err(|error| error.to_string())?;
         table.get(key).await.map(drop).map_err(|error| error.to_string())
     };
-    loop {
+    let attempt = async || {
         let results = join_all((0..KEYS).map(write_and_read)).await;
-        match results.into_iter().find_map(Result::err) {
-            None => return Ok(since.elapsed()),
-            Some(error) if since.elapsed() > READY_TIMEOUT => return Err(error),
-            Some(_) => sleep(PAUSE).await,
-        }
-    }
+        results.into_iter().find_map(Result::err).map_or(Ok(since.elapsed()), Err)
+    };
+    retry(READY_TIMEOUT, PAUSE, attempt).await
 }
 
 #[cfg(test)]

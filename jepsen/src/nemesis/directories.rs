@@ -11,6 +11,7 @@ use super::selection::names;
 use super::{HOLD_MS, Scene, heal_all};
 use crate::checker::{AVAILABLE, EXCUSED};
 use crate::cluster::{Cluster, ClusterError, DIRECTORIES, DiskFaults, Keep, READY_TIMEOUT};
+use crate::retry::retry;
 
 /// Pause between two questions to the node.
 const POLL: Duration = Duration::from_millis(100);
@@ -85,9 +86,9 @@ impl Story {
         scene: &Scene<'_>,
         description: &str,
     ) -> Result<(), ClusterError> {
-        let (node, began) = (&scene.cluster.nodes[self.at], Instant::now());
+        let node = &scene.cluster.nodes[self.at];
         let named = format!("{} has failed", node.data_of(self.disk).display());
-        loop {
+        let ask = async || {
             let problems =
                 scene.client.status(node.id()).await.map(|it| it.problems).unwrap_or_default();
             let readiness = scene.cluster.fetch(self.at, "/readyz").await.unwrap_or_default();
@@ -100,13 +101,11 @@ impl Story {
             {
                 return Ok(());
             }
-            if began.elapsed() > READY_TIMEOUT {
-                return Err(ClusterError::Wrong(format!(
-                    "{description}, and the node says {problems:?}, with {failed} failed directories; /readyz says {readiness:?}"
-                )));
-            }
-            sleep(POLL).await;
-        }
+            Err(format!(
+                "{description}, and the node says {problems:?}, with {failed} failed directories; /readyz says {readiness:?}"
+            ))
+        };
+        retry(READY_TIMEOUT, POLL, ask).await.map_err(ClusterError::Wrong)
     }
 
     async fn replace(&self, scene: &Scene<'_>, description: &str) -> Result<(), ClusterError> {

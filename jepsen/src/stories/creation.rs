@@ -19,8 +19,7 @@ const PLACES: [&str; 6] = ["dc1", "dc1", "dc1", "dc2", "dc2", "dc2"];
 pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), ClusterError> {
     let configured = directory.join("configured");
     let datacenters = Datacenters { count: 2, distance_ms: 40 };
-    let started = start(program, &configured, datacenters, 6);
-    let mut cluster = step("six nodes in two datacenters start", started).await?;
+    let mut cluster = start(program, &configured, datacenters).await?;
     let client = cluster.client_directory().to_owned();
     step("the nodes are where their configuration says", check_nodes(program, &client)).await?;
     let replicas = "each datacenter has its number of replicas";

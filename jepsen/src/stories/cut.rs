@@ -19,10 +19,9 @@ pub(super) const TABLE: &str = "orders";
 pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), ClusterError> {
     // No node is in the third datacenter at first.
     let datacenters = Datacenters { count: 3, distance_ms: 40 };
-    let started = start(program, directory, datacenters, 6);
-    let mut cluster = step("six nodes in two datacenters start", started).await?;
+    let mut cluster = start(program, directory, datacenters).await?;
     let create = ["tables", "create", TABLE, "--r", "local-quorum", "--w", "local-quorum"];
-    program.output(cluster.client_directory(), &create, COMMAND_TIMEOUT).await?;
+    cluster.operate(&create, COMMAND_TIMEOUT).await?;
     // Both clients must live as long as their tables are used.
     let clients = [cluster.client_in(0).await?, cluster.client_in(1).await?];
     let tables = [table(&clients[0], TABLE).await?, table(&clients[1], TABLE).await?];

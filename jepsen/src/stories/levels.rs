@@ -19,10 +19,8 @@ const TABLE: &str = "prices";
 
 pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), ClusterError> {
     let datacenters = Datacenters { count: 2, distance_ms: DISTANCE_MS };
-    let started = start(program, directory, datacenters, 6);
-    let mut cluster = step("six nodes in two datacenters start", started).await?;
-    let create = ["tables", "create", TABLE];
-    program.output(cluster.client_directory(), &create, COMMAND_TIMEOUT).await?;
+    let mut cluster = start(program, directory, datacenters).await?;
+    cluster.operate(&["tables", "create", TABLE], COMMAND_TIMEOUT).await?;
     // Both clients must live as long as their tables are used.
     let clients = [cluster.client_in(0).await?, cluster.client_in(1).await?];
     let (here, there) = (table(&clients[0], TABLE).await?, table(&clients[1], TABLE).await?);

@@ -19,10 +19,8 @@ const TABLE: &str = "pictures";
 
 pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), ClusterError> {
     let datacenters = Datacenters { count: 2, distance_ms: 40 };
-    let started = start(program, directory, datacenters, 6);
-    let cluster = step("six nodes in two datacenters start", started).await?;
-    let create = ["tables", "create", TABLE];
-    program.output(cluster.client_directory(), &create, COMMAND_TIMEOUT).await?;
+    let cluster = start(program, directory, datacenters).await?;
+    cluster.operate(&["tables", "create", TABLE], COMMAND_TIMEOUT).await?;
     let client = cluster.client().await?;
     let table = table(&client, TABLE).await?.with_write_level(Level::All);
     step("each write crosses to the other datacenter once", async {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use fastrand::Rng;
 use quoit_client::Table;
 use serde_json::{Value as Json, json};
-use tokio::time::{Instant, sleep};
 
 use super::Workload;
 use super::allocation::Allocation;
@@ -15,6 +14,7 @@ use super::change;
 use super::encoding::name;
 use super::request::{Completion, Request};
 use crate::history::Value;
+use crate::retry::retry;
 use crate::sdk::{Outcome, Repetition, Sdk};
 
 /// Number of keys in a partition, and number of items in a page.
@@ -72,7 +72,6 @@ impl Items {
     /// The outcome of the last call, if the table does not exist in time.
     pub(crate) async fn create(sdk: Sdk, workload: Workload) -> Result<Self, String> {
         let items = Self { sdk, workload };
-        let table = json!({ "TableName": workload.name() });
         let definition = json!({
             "BillingMode": "PAY_PER_REQUEST",
             "AttributeDefinitions": [
@@ -84,19 +83,17 @@ impl Items {
                 { "AttributeName": "id", "KeyType": "RANGE" },
             ],
         });
-        let deadline = Instant::now() + CREATE_TIMEOUT;
-        loop {
+        let create = async || {
             // A spoiled attempt may have created the table, so the description decides.
             let created = items.call("CreateTable", definition.clone()).await;
-            if let Outcome::Done(_) = items.call("DescribeTable", table.clone()).await {
-                items.sdk.take_counts();
-                return Ok(items);
+            match items.call("DescribeTable", json!({})).await {
+                Outcome::Done(_) => Ok(()),
+                _ => Err(format!("the table cannot be created: {created:?}")),
             }
-            if Instant::now() > deadline {
-                return Err(format!("the table cannot be created: {created:?}"));
-            }
-            sleep(CREATE_PAUSE).await;
-        }
+        };
+        retry(CREATE_TIMEOUT, CREATE_PAUSE, create).await?;
+        items.sdk.take_counts();
+        Ok(items)
     }
 
     /// Sends an operation. `table` only tells in which segment a key is.
