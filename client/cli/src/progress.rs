@@ -3,7 +3,7 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use quoit_admin::{bytes_text, count_of, count_text};
 
 use crate::output::note;
@@ -28,23 +28,15 @@ pub struct Progress {
 impl Progress {
     /// Starts showing the progress of `label`. `total_bytes` is the size of the whole work, if it is known.
     pub fn new(label: &'static str, total_bytes: Option<u64>) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let target = ProgressDrawTarget::stderr_with_hz(10);
-            let bar = ProgressBar::with_draw_target(total_bytes, target);
-            // The figures need about 70 columns. A narrow terminal shows them without the bar, so that they are
-            // not cut off.
-            let is_narrow =
-                terminal::notes_width().is_some_and(|width| width < BAR_TERMINAL_WIDTH_MIN);
-            let template = match total_bytes {
-                Some(_) if is_narrow => "{prefix} {bytes}/{total_bytes}, {msg}, {eta} left",
-                Some(_) => "{prefix} {bar:30} {bytes}/{total_bytes}, {msg}, {eta} left",
-                None => "{prefix} {spinner} {bytes}, {msg}",
-            };
-            if let Ok(style) = ProgressStyle::with_template(template) {
-                bar.set_style(style);
-            }
-            bar.with_prefix(label)
-        });
+        // The figures need about 70 columns. A narrow terminal shows them without the bar, so that they are
+        // not cut off.
+        let is_narrow = terminal::notes_width().is_some_and(|width| width < BAR_TERMINAL_WIDTH_MIN);
+        let template = match total_bytes {
+            Some(_) if is_narrow => "{prefix} {bytes}/{total_bytes}, {msg}, {eta} left",
+            Some(_) => "{prefix} {bar:30} {bytes}/{total_bytes}, {msg}, {eta} left",
+            None => "{prefix} {spinner} {bytes}, {msg}",
+        };
+        let bar = terminal_bar(label, template, total_bytes);
         let started = Instant::now();
         Self { label, bar, total_bytes, started, shown_at: started }
     }
@@ -97,12 +89,6 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.finish();
-    }
-}
-
 /// Shows how many of a known number of steps are done, on standard error.
 pub(crate) struct Steps {
     label: &'static str,
@@ -113,16 +99,7 @@ pub(crate) struct Steps {
 
 impl Steps {
     pub(crate) fn new(label: &'static str, count: u64) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let target = ProgressDrawTarget::stderr_with_hz(10);
-            let bar = ProgressBar::with_draw_target(Some(count), target);
-            if let Ok(style) =
-                ProgressStyle::with_template("{prefix} {bar:30} {pos}/{len}, {eta} left")
-            {
-                bar.set_style(style);
-            }
-            bar.with_prefix(label)
-        });
+        let bar = terminal_bar(label, "{prefix} {bar:30} {pos}/{len}, {eta} left", Some(count));
         Self { label, bar, count, shown_at: Instant::now() }
     }
 
@@ -137,14 +114,6 @@ impl Steps {
     }
 }
 
-impl Drop for Steps {
-    fn drop(&mut self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
-    }
-}
-
 /// Shows a text of one or more lines that changes, on standard error. On a terminal it is redrawn in place, otherwise
 /// it is printed every few seconds.
 pub(crate) struct Lines {
@@ -154,21 +123,12 @@ pub(crate) struct Lines {
 
 impl Lines {
     pub(crate) fn new() -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
-            let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
-            if let Ok(style) = ProgressStyle::with_template("{msg}") {
-                bar.set_style(style);
-            }
-            bar
-        });
-        Self { bar, shown_at: None }
+        Self { bar: terminal_bar("", "{msg}", None), shown_at: None }
     }
 
     /// Like [`Lines::new`], but without a terminal, work that takes only a moment prints nothing.
     pub(crate) fn delayed() -> Self {
-        let mut lines = Self::new();
-        lines.shown_at = Some(Instant::now());
-        lines
+        Self { shown_at: Some(Instant::now()), ..Self::new() }
     }
 
     pub(crate) fn set(&mut self, text: &str) {
@@ -181,12 +141,15 @@ impl Lines {
     }
 }
 
-impl Drop for Lines {
-    fn drop(&mut self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
+/// A bar that is cleared when it is dropped; `None` if standard error is no terminal.
+fn terminal_bar(label: &'static str, template: &str, length: Option<u64>) -> Option<ProgressBar> {
+    std::io::stderr().is_terminal().then(|| {
+        let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(10));
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            bar.set_style(style);
         }
-    }
+        bar.with_prefix(label).with_finish(ProgressFinish::AndClear)
+    })
 }
 
 /// Returns the number of rows per second, rounded.
