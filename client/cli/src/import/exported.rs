@@ -5,9 +5,7 @@
 //! write. Objects with other fields are not treated as exported items, because users have objects with a field
 //! `key` too.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
+use quoit_admin::fields;
 use quoit_client::{Expiry, Key};
 use serde::Deserialize;
 
@@ -43,11 +41,8 @@ struct Sibling {
 /// Returns the item on a line of an export, or `None` if the line is not one.
 pub(crate) fn item(record: &[u8]) -> Option<(Key, Vec<StoredValue>)> {
     let line: Line = serde_json::from_slice(record).ok()?;
-    let partition = bytes(line.key, line.key_base64)?;
-    let sort = match (line.sort, line.sort_base64) {
-        (None, None) => Bytes::new(),
-        (text, base64) => bytes(text, base64)?,
-    };
+    let partition = fields::bytes("key", line.key, line.key_base64).ok()??;
+    let sort = fields::bytes("sort", line.sort, line.sort_base64).ok()?.unwrap_or_default();
     let values = match line.siblings {
         Some(siblings) => siblings.into_iter().map(value).collect::<Option<_>>()?,
         None => vec![value(Sibling {
@@ -62,17 +57,8 @@ pub(crate) fn item(record: &[u8]) -> Option<(Key, Vec<StoredValue>)> {
 
 fn value(sibling: Sibling) -> Option<StoredValue> {
     sibling.written_ms?;
-    let bytes = bytes(sibling.value, sibling.value_base64)?;
+    let bytes = fields::bytes("value", sibling.value, sibling.value_base64).ok()??;
     Some(StoredValue { bytes, expiry: sibling.expires_ms.map_or(Expiry::Never, Expiry::AtMs) })
-}
-
-/// Returns bytes that are given as text or in base64.
-fn bytes(text: Option<String>, base64: Option<String>) -> Option<Bytes> {
-    match (text, base64) {
-        (Some(text), None) => Some(text.into()),
-        (None, Some(base64)) => STANDARD.decode(base64).ok().map(Bytes::from),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use crate::order::{Order, OrderWatch};
 use crate::restoration::StoredValue;
 
 /// Maximum number of batches that wait for the writer.
-pub(super) const BATCHES_WAITING_MAX: usize = 4;
+const BATCHES_WAITING_MAX: usize = 4;
 /// Maximum number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 128;
 /// Size of a batch, in bytes, at which it is sent even if it has few rows.
@@ -146,24 +146,12 @@ impl Reader {
         Self { columns, ..self }
     }
 
-    /// Starts the thread. It ends with the file, or when the receiver is dropped. A separate thread is
-    /// necessary, because a blocking read of standard input cannot be cancelled.
-    pub(crate) fn start(mut self) -> mpsc::Receiver<FromReader> {
-        let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
-        thread::spawn(move || {
-            let last = match self.send_rows(&sender) {
-                Ok(true) => FromReader::End(self.end()),
-                Ok(false) => return,
-                Err(error) => FromReader::Failed(error),
-            };
-            // If the import has stopped, nothing receives this message.
-            let _ = sender.blocking_send(last);
-        });
-        receiver
+    /// Starts the thread: see [`read_on_thread`].
+    pub(crate) fn start(self) -> mpsc::Receiver<FromReader> {
+        read_on_thread(|sender| self.send_rows(sender))
     }
 
-    /// Sends all rows. Returns `false` if the receiver was dropped.
-    fn send_rows(&mut self, sender: &mpsc::Sender<FromReader>) -> io::Result<bool> {
+    fn send_rows(mut self, sender: &mpsc::Sender<FromReader>) -> io::Result<FileEnd> {
         let (mut rows, mut bytes) = (Vec::with_capacity(BATCH_ROWS_MAX), 0);
         loop {
             // The next read may block for ever, for example if a pipe stays open. So send the rows that are
@@ -172,18 +160,14 @@ impl Reader {
             if !rows.is_empty() && (is_full || !self.cutter.is_ready()) {
                 let batch = std::mem::replace(&mut rows, Vec::with_capacity(BATCH_ROWS_MAX));
                 bytes = 0;
-                if sender.blocking_send(FromReader::Rows(batch)).is_err() {
-                    return Ok(false);
-                }
+                send(sender, FromReader::Rows(batch))?;
                 let warnings = self.new_warnings();
-                if !warnings.is_empty()
-                    && sender.blocking_send(FromReader::Warnings(warnings)).is_err()
-                {
-                    return Ok(false);
+                if !warnings.is_empty() {
+                    send(sender, FromReader::Warnings(warnings))?;
                 }
             }
             let Some(cut) = self.cutter.next()? else {
-                return Ok(true);
+                return Ok(self.end());
             };
             bytes += cut.file_bytes;
             rows.extend(self.row(cut));
@@ -286,6 +270,24 @@ impl Reader {
         }
         Ok(columns != usual)
     }
+}
+
+/// Starts a thread that reads a file. It ends with the file, or when the receiver is dropped. A separate thread is
+/// necessary, because a blocking read of standard input cannot be cancelled.
+pub(super) fn read_on_thread(
+    read: impl FnOnce(&mpsc::Sender<FromReader>) -> io::Result<FileEnd> + Send + 'static,
+) -> mpsc::Receiver<FromReader> {
+    let (sender, receiver) = mpsc::channel(BATCHES_WAITING_MAX);
+    thread::spawn(move || {
+        // If the import has stopped, nothing receives this message.
+        let _ = send(&sender, read(&sender).map_or_else(FromReader::Failed, FromReader::End));
+    });
+    receiver
+}
+
+/// Passes a message to the writer. Fails if the import has stopped.
+pub(super) fn send(sender: &mpsc::Sender<FromReader>, message: FromReader) -> io::Result<()> {
+    sender.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe.into())
 }
 
 /// Whether a line has no content: only spaces, the padding bytes of DOS files and of files from machines that

@@ -4,12 +4,10 @@
 //! are marked idempotent, so the library repeats a write if its outcome is unknown.
 
 use std::collections::HashSet;
-use std::future::Future;
 use std::io;
-use std::pin::Pin;
-use std::task::Poll;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use quoit_client::{FailureCode, Key, ReadError, WriteError};
 use tokio::sync::mpsc;
@@ -73,20 +71,12 @@ enum StopReason {
     Failed(CommandError),
 }
 
-type Write = Pin<Box<dyn Future<Output = FinishedWrite> + Send>>;
-
-/// The next event: a finished write, or rows from the reader.
-enum Event {
-    FinishedWrite(FinishedWrite),
-    Read(Option<FromReader>),
-}
-
 /// Writes an import's rows.
 pub(crate) struct Writer<D> {
     destination: D,
     in_flight_max: usize,
     on_error: OnError,
-    in_flight: FuturesUnordered<Write>,
+    in_flight: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     keys_in_flight: HashSet<Key>,
     bytes_in_flight: usize,
     /// Whether malformed lines and warnings are printed as they occur.
@@ -150,20 +140,28 @@ impl<D: Destination> Writer<D> {
         progress: &mut Progress,
     ) -> Result<FileEnd, StopReason> {
         loop {
-            match self.next_event(rows).await {
-                Event::FinishedWrite(write) => self.on_write_finished(write, progress)?,
-                Event::Read(Some(FromReader::Rows(rows))) => {
+            // Writes must finish while the reader waits for more input, for example from a pipe.
+            let message = tokio::select! {
+                biased;
+                Some(write) = self.in_flight.next() => {
+                    self.on_write_finished(write, progress)?;
+                    continue;
+                }
+                message = rows.recv() => message,
+            };
+            match message {
+                Some(FromReader::Rows(rows)) => {
                     for row in rows {
                         self.start_write(row, progress).await?;
                     }
                 }
-                Event::Read(Some(FromReader::Warnings(warnings))) => {
+                Some(FromReader::Warnings(warnings)) => {
                     if self.prints_notes {
                         warnings.iter().for_each(|sentence| progress.note(sentence));
                     }
                 }
-                Event::Read(Some(FromReader::End(end))) => return Ok(end),
-                Event::Read(Some(FromReader::Failed(error))) => {
+                Some(FromReader::End(end)) => return Ok(end),
+                Some(FromReader::Failed(error)) => {
                     let why = format!(
                         "{} cannot be read beyond line {}: {error}",
                         self.file_name.as_deref().unwrap_or("the file"),
@@ -175,22 +173,12 @@ impl<D: Destination> Writer<D> {
                         CommandError::NotDone(why)
                     }));
                 }
-                Event::Read(None) => {
+                None => {
                     let why = "the file's reader has died".to_owned();
                     return Err(StopReason::Failed(CommandError::NotDone(why)));
                 }
             }
         }
-    }
-
-    /// Waits for a write or for the reader, whichever is first. So writes finish while the reader waits for more
-    /// input, for example from a pipe.
-    async fn next_event(&mut self, rows: &mut mpsc::Receiver<FromReader>) -> Event {
-        std::future::poll_fn(|context| match self.in_flight.poll_next_unpin(context) {
-            Poll::Ready(Some(write)) => Poll::Ready(Event::FinishedWrite(write)),
-            Poll::Ready(None) | Poll::Pending => rows.poll_recv(context).map(Event::Read),
-        })
-        .await
     }
 
     /// Starts to write a row. Waits first until the limits allow it and no write of the same key is in flight.

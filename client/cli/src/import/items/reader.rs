@@ -2,7 +2,6 @@
 
 use std::io::{self, Read};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 
 use quoit_admin::Notation;
 use quoit_client::{ItemRules, Key, TableSchema};
@@ -11,7 +10,7 @@ use tokio::sync::mpsc;
 use super::objects::{self, Dialect};
 use super::splitter::{Content, Piece, Splitter};
 use crate::import::malformed::Malformed;
-use crate::import::reader::{BATCHES_WAITING_MAX, FileEnd, FromReader, Row};
+use crate::import::reader::{FileEnd, FromReader, Row, read_on_thread, send};
 use crate::import::source::Sampled;
 use crate::import::warnings::{KeysSeen, Warning, Warnings};
 use crate::restoration::StoredValue;
@@ -56,14 +55,8 @@ impl ItemReader {
 
     /// Starts the thread. It ends with the file, or when the receiver is dropped.
     pub(crate) fn start(&self, input: Sampled) -> mpsc::Receiver<FromReader> {
-        let (reader, (sender, receiver)) = (self.clone(), mpsc::channel(BATCHES_WAITING_MAX));
-        thread::spawn(move || {
-            let last =
-                reader.send_rows(input, &sender).map_or_else(FromReader::Failed, FromReader::End);
-            // If the import has stopped, nothing receives this message.
-            let _ = sender.blocking_send(last);
-        });
-        receiver
+        let reader = self.clone();
+        read_on_thread(move |sender| reader.send_rows(input, sender))
     }
 
     fn splitter(&self) -> Splitter {
@@ -75,7 +68,7 @@ impl ItemReader {
         mut input: Sampled,
         sender: &mpsc::Sender<FromReader>,
     ) -> io::Result<FileEnd> {
-        let send = |message| sender.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe);
+        let send = |message| send(sender, message);
         let (mut splitter, mut buffer) = (self.splitter(), vec![0; PIECE_BYTES]);
         let mut is_continued = false;
         loop {
