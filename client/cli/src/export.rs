@@ -122,9 +122,7 @@ pub(crate) async fn run(
         .filter(|it| !it.is_empty() && !arguments.untracked);
     // Other programs read the other formats, so these have nothing but items.
     if let (Some(definitions), ExportFormat::Jsonl) = (&definitions, format) {
-        writer
-            .write_text(definitions.line().as_bytes())
-            .map_err(|error| writer.write_error(error))?;
+        writer.write_text(definitions.line().as_bytes())?;
     }
     let mut tally = Tally::default();
     let mut progress = Progress::new("export", None);
@@ -139,7 +137,7 @@ pub(crate) async fn run(
             for line in item_lines(item, format, &notation) {
                 tally.with_line_ends += u64::from(line.text.contains(&b'\n'));
                 if order == Order::None {
-                    writer.write(&line)?;
+                    writer.write_text(&line.text)?;
                 } else {
                     sorter.push(line).map_err(sort_error)?;
                 }
@@ -151,20 +149,9 @@ pub(crate) async fn run(
         // On a terminal, the first line would otherwise begin behind the progress.
         progress.finish();
     }
-    // `finish` returns errors of the temporary files and errors of the output alike. Remember the latter,
-    // because they need another message.
-    let mut unwritten = None;
-    let sorted = sorter.finish(|line| {
-        writer.write_text(&line.text).map_err(|error| {
-            let kind = error.kind();
-            unwritten = Some(error);
-            kind.into()
-        })
-    });
-    if let Some(error) = unwritten {
-        return Err(writer.write_error(error));
+    for line in sorter.finish().map_err(sort_error)? {
+        writer.write_text(&line.map_err(sort_error)?.text)?;
     }
-    sorted.map_err(sort_error)?;
     writer.finish(!arguments.no_final_newline)?;
     let seconds = progress.seconds();
     progress.finish();
@@ -369,7 +356,9 @@ mod tests {
         {
             sorter.push(line).expect("memory");
         }
-        sorter.finish(|line| writer.write_text(&line.text)).expect("memory");
+        for line in sorter.finish().expect("memory") {
+            writer.write_text(&line.expect("memory").text).expect("memory");
+        }
         writer.finish(final_newline).expect("memory");
         String::from_utf8(shared.0.lock().unwrap().clone()).expect("text")
     }

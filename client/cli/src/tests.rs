@@ -270,13 +270,10 @@ fn there_and_back(file: &[u8]) -> Option<Vec<u8>> {
             .expect("temporary files work");
     }
     let mut exported = Vec::new();
-    sorter
-        .finish(|line| {
-            exported.extend_from_slice(&line.text);
-            exported.push(b'\n');
-            Ok(())
-        })
-        .expect("temporary files work");
+    for line in sorter.finish().expect("temporary files work") {
+        exported.extend(line.expect("temporary files work").text);
+        exported.push(b'\n');
+    }
     if end.last_line_is_open {
         exported.pop();
     }

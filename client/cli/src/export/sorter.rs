@@ -123,22 +123,23 @@ impl Sorter {
         {
             let generation = self.runs[first].generation + 1;
             let mut output = run_writer()?;
-            merge(self.order, self.runs.drain(first..), |line| line.write(&mut output))?;
+            for line in merge(self.order, self.runs.split_off(first))? {
+                line?.write(&mut output)?;
+            }
             self.runs.push(Run { file: finish_run(output)?, generation });
         }
         Ok(())
     }
 
-    /// Calls `take` with each line, in order.
-    pub(crate) fn finish(mut self, take: impl FnMut(Line) -> io::Result<()>) -> io::Result<()> {
-        if self.runs.is_empty() {
-            self.sort_held();
-            return self.held.drain(..).try_for_each(take);
+    /// Returns the lines, in order.
+    pub(crate) fn finish(mut self) -> io::Result<impl Iterator<Item = io::Result<Line>>> {
+        if !self.runs.is_empty() {
+            // The lines in memory become the last run. So they are merged like the others, and lines with equal keys
+            // keep their order.
+            self.spill()?;
         }
-        // The lines in memory become the last run. So they are merged like the others, and lines with equal keys
-        // keep their order.
-        self.spill()?;
-        merge(self.order, self.runs.drain(..), take)
+        self.sort_held();
+        Ok(self.held.into_iter().map(Ok).chain(merge(self.order, self.runs)?))
     }
 }
 
@@ -153,22 +154,20 @@ fn finish_run(output: BufWriter<File>) -> io::Result<File> {
     Ok(file)
 }
 
-/// Calls `take` with each line of the runs, in order.
-fn merge(
-    order: Order,
-    runs: impl Iterator<Item = Run>,
-    mut take: impl FnMut(Line) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut inputs: Vec<_> = runs.map(|run| BufReader::new(run.file)).collect();
+/// Returns the lines of the runs, in order.
+fn merge(order: Order, runs: Vec<Run>) -> io::Result<impl Iterator<Item = io::Result<Line>>> {
+    let mut inputs: Vec<_> = runs.into_iter().map(|run| BufReader::new(run.file)).collect();
     let mut heap = BinaryHeap::with_capacity(inputs.len());
     for (run, input) in inputs.iter_mut().enumerate() {
         heap.extend(Line::read(input)?.map(|line| Head { order, run, line }));
     }
-    while let Some(Head { run, line, .. }) = heap.pop() {
-        take(line)?;
-        heap.extend(Line::read(&mut inputs[run])?.map(|line| Head { order, run, line }));
-    }
-    Ok(())
+    Ok(std::iter::from_fn(move || {
+        let Head { run, line, .. } = heap.pop()?;
+        Some(Line::read(&mut inputs[run]).map(|next| {
+            heap.extend(next.map(|line| Head { order, run, line }));
+            line
+        }))
+    }))
 }
 
 /// The first line of a run that has not been taken yet. [`BinaryHeap`] returns its greatest element first, so
@@ -215,14 +214,7 @@ mod tests {
     }
 
     fn finished(sorter: Sorter) -> Vec<Line> {
-        let mut taken = Vec::new();
-        sorter
-            .finish(|line| {
-                taken.push(line);
-                Ok(())
-            })
-            .expect("temporary files work");
-        taken
+        sorter.finish().and_then(Iterator::collect).expect("temporary files work")
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use super::sorter::Line;
 use crate::failure::CommandError;
 use crate::interrupt::remove_when_interrupted;
 
@@ -106,7 +105,7 @@ impl ExportWriter {
         };
         let mut writer = Self::new(target, partial);
         if let Some(header) = header_line {
-            writer.write_text(header.as_bytes()).map_err(|error| writer.write_error(error))?;
+            writer.write_text(header.as_bytes())?;
         }
         Ok(writer)
     }
@@ -116,12 +115,8 @@ impl ExportWriter {
         Self { target, has_lines: false, partial }
     }
 
-    pub(super) fn write(&mut self, line: &Line) -> Result<(), CommandError> {
-        self.write_text(&line.text).map_err(|error| self.write_error(error))
-    }
-
     /// Converts an error of writing. The message says what is left of the export.
-    pub(super) fn write_error(&self, error: io::Error) -> CommandError {
+    fn write_error(&self, error: io::Error) -> CommandError {
         match &self.partial {
             Some(PartialFile { final_path, .. }) => CommandError::NotDone(format!(
                 "the export is not complete: {} cannot be written: {error}; nothing is left of it, and \
@@ -134,12 +129,11 @@ impl ExportWriter {
     }
 
     /// Writes a line without its line end.
-    pub(super) fn write_text(&mut self, text: &[u8]) -> io::Result<()> {
-        if self.has_lines {
-            self.target.write_all(b"\n")?;
-        }
+    pub(super) fn write_text(&mut self, text: &[u8]) -> Result<(), CommandError> {
+        let line_end = if self.has_lines { &b"\n"[..] } else { b"" };
         self.has_lines = true;
-        self.target.write_all(text)
+        let written = self.target.write_all(line_end).and_then(|()| self.target.write_all(text));
+        written.map_err(|error| self.write_error(error))
     }
 
     /// Writes the last line end, if there should be one, and gives the file its final name.
