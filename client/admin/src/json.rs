@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quoit_client::{Key, TableSize};
-use quoit_ring::{Member, Table};
+use quoit_ring::{Member, NodeId, Table};
 use serde_json::{Map, Value, json};
 
 /// Returns a key as JSON. An empty sort key is left out.
@@ -16,21 +16,9 @@ pub(crate) fn key_json(key: &Key) -> Map<String, Value> {
     object
 }
 
-/// Returns values as JSON, with the times at which they were written and expire, in milliseconds since 1970.
-pub(crate) fn values_json(
-    siblings: &[quoit_client::Value],
-    put_value: impl Fn(&mut Map<String, Value>, &[u8]),
-) -> Value {
-    let values = siblings.iter().map(|value| {
-        let mut object = Map::new();
-        put_value(&mut object, &value.bytes);
-        object.insert("written_ms".into(), value.written.wall().0.into());
-        if let Some(expires) = value.expires {
-            object.insert("expires_ms".into(), expires.wall().0.into());
-        }
-        Value::from(object)
-    });
-    values.collect()
+/// The ids of nodes as a JSON array: `["n1", "n3"]`.
+pub fn nodes_json<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Value {
+    nodes.into_iter().map(NodeId::to_string).collect()
 }
 
 /// A node that holds a key, as `quoit ring KEY --json` and the HTTP API show it.

@@ -54,7 +54,7 @@ pub use indexes::{
     WrittenIndex, WrittenQuery, field_text, index_json, index_row_json, parse_field_type,
 };
 pub use item_edit::{WrittenAction, WrittenEdit};
-pub use json::{datacenters_json, holder_json, put_bytes, put_size, size_json};
+pub use json::{datacenters_json, holder_json, nodes_json, put_bytes, put_size, size_json};
 pub use key_change::{ChangeDone, KeyChange};
 pub use load::Load;
 pub use members::{
@@ -62,7 +62,7 @@ pub use members::{
     ReplicaChange, ReplicaPlan, staged_in, staged_text,
 };
 pub use notation::{Notation, Unfit, item_json, key_value, read_item};
-pub use overview::{ClusterOverview, HotKeyRow, LargeSetRow, SlowKeyRow};
+pub use overview::{ClusterOverview, HotKeyRow, SlowKeyRow};
 pub use problem::Problem;
 pub use quotas::{quota_json, quota_text};
 pub use schemas::{

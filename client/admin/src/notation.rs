@@ -19,7 +19,7 @@ use quoit_ring::Table;
 use quoit_ring::tracking::Tracking;
 use serde_json::{Map, Value as Json};
 
-use crate::json::{key_json, put_bytes, values_json};
+use crate::json::{key_json, put_bytes};
 use crate::text::{safe_json, safe_text};
 
 /// Converts the keys and the values of one table between their written and their stored form. The default is the notation
@@ -192,9 +192,23 @@ impl Notation {
         }
     }
 
-    /// Stored values as JSON, with the times at which they were written and expire, in milliseconds since 1970.
+    /// Like [`Notation::put_value`], with the times at which the value was written and expires, in milliseconds since 1970.
+    pub fn put_sibling(&self, object: &mut Map<String, Json>, value: &quoit_client::Value) {
+        self.put_value(object, &value.bytes);
+        object.insert("written_ms".into(), value.written.wall().0.into());
+        if let Some(expires) = value.expires {
+            object.insert("expires_ms".into(), expires.wall().0.into());
+        }
+    }
+
+    /// Stored values as JSON, each with the fields of [`Notation::put_sibling`].
     pub fn siblings_json(&self, siblings: &[quoit_client::Value]) -> Json {
-        values_json(siblings, |object, stored| self.put_value(object, stored))
+        let objects = siblings.iter().map(|value| {
+            let mut object = Map::new();
+            self.put_sibling(&mut object, value);
+            object
+        });
+        objects.collect()
     }
 }
 

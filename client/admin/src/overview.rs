@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quoit_client::Client;
-use quoit_protocol::activity::{Activity, OperationActivity, ShownKey, SlowKey};
+use quoit_protocol::activity::{Activity, LargeSet, OperationActivity, ShownKey, SlowKey};
 use quoit_protocol::status::{DISK_SIZE_BYTES, NodeStatus, TableStatus};
 use quoit_ring::{ClusterRecord, NodeId, TableId};
 use serde_json::{Map, Value, json};
 
 use crate::hints;
-use crate::json::put_bytes;
+use crate::json::{key_json, nodes_json};
 use crate::members::KnownChanges;
 use crate::notation::Notation;
 use crate::shares::{Share, share_json, shares};
@@ -34,7 +34,7 @@ pub struct ClusterOverview {
     /// The hot keys, the most requested one first.
     pub hot_keys: Vec<HotKeyRow>,
     /// The large sibling sets, the largest one first.
-    pub large_sets: Vec<LargeSetRow>,
+    pub large_sets: Vec<LargeSet>,
     /// The slow requests, the slowest one first.
     pub slow_keys: Vec<SlowKeyRow>,
 }
@@ -49,18 +49,6 @@ pub struct HotKeyRow {
     pub writes_per_second: u64,
     /// The nodes that coordinate the requests.
     pub nodes: Vec<NodeId>,
-}
-
-/// A key with many siblings.
-pub struct LargeSetRow {
-    /// The key, with its table and virtual node.
-    pub key: ShownKey,
-    /// Number of concurrent values.
-    pub siblings: u32,
-    /// Size of the sibling set.
-    pub bytes: u64,
-    /// Time since a node has seen the sibling set.
-    pub age_ms: u64,
 }
 
 /// A slow request, and its key.
@@ -82,13 +70,9 @@ impl ClusterOverview {
     }
 
     pub(crate) fn of(view: ClusterView) -> Self {
-        let activities = || {
-            let of = |(id, status): (&NodeId, &NodeStatus)| {
-                Some((*id, (**status.activity.as_ref()?).clone()))
-            };
-            view.answers.iter().filter_map(of).collect::<Vec<(NodeId, Activity)>>()
-        };
-        let mut activities = activities();
+        let reported =
+            view.answers.iter().filter_map(|(id, it)| Some((*id, *it.activity.clone()?)));
+        let mut activities: Vec<(NodeId, Activity)> = reported.collect();
         activities.iter_mut().for_each(|(_, activity)| write_keys(activity, &view.record));
         let (mut api_operations, operations): (Vec<_>, _) =
             operations(&activities).into_iter().partition(OperationActivity::is_of_api);
@@ -147,7 +131,7 @@ impl ClusterOverview {
             let mut row = self.key_json(&hot.key);
             row.insert("per_second".into(), hot.per_second.into());
             row.insert("writes_per_second".into(), hot.writes_per_second.into());
-            row.insert("nodes".into(), names(&hot.nodes));
+            row.insert("nodes".into(), nodes_json(&hot.nodes));
             Value::Object(row)
         });
         let large_sets = self.large_sets.iter().map(|set| {
@@ -259,12 +243,8 @@ impl ClusterOverview {
     }
 
     fn key_json(&self, shown: &ShownKey) -> Map<String, Value> {
-        let mut row = Map::new();
+        let mut row = key_json(&shown.key);
         row.insert("table".into(), self.table_name(shown).into());
-        put_bytes(&mut row, "key", &shown.key.partition);
-        if !shown.key.sort.is_empty() {
-            put_bytes(&mut row, "sort", &shown.key.sort);
-        }
         row.insert("is_cut".into(), shown.is_cut.into());
         row.insert("vnode".into(), shown.vnode.0.into());
         row
@@ -312,10 +292,6 @@ impl SlowKeyRow {
     pub fn operation(&self) -> &'static str {
         if self.slow.is_write { "write" } else { "read" }
     }
-}
-
-fn names(nodes: &[NodeId]) -> Value {
-    nodes.iter().map(NodeId::to_string).collect()
 }
 
 fn operations_json<'a>(operations: impl IntoIterator<Item = &'a OperationActivity>) -> Value {
@@ -387,37 +363,20 @@ fn hot_keys(activities: &[(NodeId, Activity)]) -> Vec<HotKeyRow> {
 }
 
 /// Returns the largest sibling sets. If several nodes report the same key, the most recent report counts.
-fn large_sets(activities: &[(NodeId, Activity)]) -> Vec<LargeSetRow> {
-    let mut rows: BTreeMap<&ShownKey, LargeSetRow> = BTreeMap::new();
-    for set in activities.iter().flat_map(|(_, activity)| &activity.large_sets) {
-        let row = LargeSetRow {
-            key: set.key.clone(),
-            siblings: set.siblings,
-            bytes: set.bytes,
-            age_ms: set.age_ms,
-        };
-        match rows.get(&set.key) {
-            Some(known) if known.age_ms <= row.age_ms => {}
-            Some(_) | None => drop(rows.insert(&set.key, row)),
-        }
-    }
-    let mut rows: Vec<LargeSetRow> = rows.into_values().collect();
+fn large_sets(activities: &[(NodeId, Activity)]) -> Vec<LargeSet> {
+    let mut rows = Vec::from_iter(activities.iter().flat_map(|(_, it)| it.large_sets.clone()));
+    rows.sort_by(|one, other| (&one.key, one.age_ms).cmp(&(&other.key, other.age_ms)));
+    rows.dedup_by(|one, other| one.key == other.key);
     rows.sort_by_key(|row| std::cmp::Reverse((row.siblings, row.bytes)));
     rows.truncate(KEYS_MAX);
     rows
 }
 
 fn slow_keys(activities: &[(NodeId, Activity)]) -> Vec<SlowKeyRow> {
-    let of_node = |(node, activity): &(NodeId, Activity)| {
-        let node = *node;
-        activity
-            .slow_keys
-            .iter()
-            .cloned()
-            .map(move |slow| SlowKeyRow { slow, node })
-            .collect::<Vec<_>>()
-    };
-    let mut rows: Vec<SlowKeyRow> = activities.iter().flat_map(of_node).collect();
+    let mut rows = Vec::new();
+    for &(node, ref activity) in activities {
+        rows.extend(activity.slow_keys.iter().cloned().map(|slow| SlowKeyRow { slow, node }));
+    }
     rows.sort_by_key(|row| std::cmp::Reverse(row.slow.took_us));
     rows.truncate(KEYS_MAX);
     rows

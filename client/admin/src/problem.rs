@@ -3,6 +3,8 @@
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
 
+use crate::json::nodes_json;
+
 /// A problem that `quoit status` and `quoit top` report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -39,7 +41,7 @@ impl Problem {
     pub(crate) fn json(&self) -> Value {
         json!({
             "node": self.nodes.first().map(|node| node.to_string()),
-            "nodes": self.nodes.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+            "nodes": nodes_json(&self.nodes),
             "what": self.what,
             "remedy": self.remedy,
         })

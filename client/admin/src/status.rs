@@ -18,8 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_protocol::feed::{lag_entry, sweep_entry};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::NodeId;
 use serde_json::{Value, json};
+
+use crate::json::nodes_json;
 
 pub use backups::BackupState;
 pub use cluster_view::{ClusterView, STATUS_PATIENCE};
@@ -30,7 +31,6 @@ pub use tracking::TrackedTable;
 impl ClusterView {
     /// Returns the document of `quoit status --json`.
     pub fn json(&self) -> Value {
-        let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
         // These entries count nothing. `tracked_tables` has them, under the names of their tables.
         let tracked = self.record.tables.iter().filter(|table| table.tracking.is_some());
         let gauges: BTreeSet<String> =
@@ -49,8 +49,8 @@ impl ClusterView {
                 "state": self.state(member.id),
                 "up": status.is_some(),
                 "silence": self.silent.get(&member.id),
-                "seen_up_by": names(&opinion.up),
-                "seen_down_by": names(&opinion.down),
+                "seen_up_by": nodes_json(&opinion.up),
+                "seen_down_by": nodes_json(&opinion.down),
                 "epoch": status.map(|status| status.epoch.0),
                 "boot_count": status.map(|status| status.boot_count),
                 "incarnation": status.map(|status| status.incarnation),

@@ -92,11 +92,8 @@ pub(crate) async fn run(
         }
         Some(Action::Delete { name }) => {
             client.bucket(name).await?.delete_bucket().await?;
-            if output.is_json() {
-                return output.of_change().json(&json!({ "deleted": name }));
-            }
-            note(&format!("the bucket {name} is deleted"));
-            Ok(())
+            let text = format!("the bucket {name} is deleted");
+            output.of_change().tell(&json!({ "deleted": name }), &text)
         }
         Some(Action::Ls(arguments)) if arguments.is_of_all_buckets() => list(client, output).await,
         Some(Action::Ls(arguments)) => objects::list(client, arguments, output).await,
@@ -106,11 +103,8 @@ pub(crate) async fn run(
 
 /// Shows a bucket that was created or altered.
 fn show(bucket: &Table, output: Output) -> Result<(), CommandError> {
-    if output.is_json() {
-        return output.of_change().json(&bucket_json(bucket));
-    }
-    note(&(creation_text(bucket) + &quotas::suffix(bucket)));
-    Ok(())
+    let text = creation_text(bucket) + &quotas::suffix(bucket);
+    output.of_change().tell(&bucket_json(bucket), &text)
 }
 
 fn creation_text(bucket: &Table) -> String {

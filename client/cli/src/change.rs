@@ -127,10 +127,7 @@ pub(crate) fn not_sent(
     output: Output,
 ) -> CommandError {
     let (Some(id), CommandError::NotDone(text)) = (repeats, &error) else { return error };
-    if output.is_json() {
-        // If the output cannot be written, the exit code and the message still say it.
-        let _ = output.json(&unresolved_json(Some(id)).into());
-    }
+    output.tell_failure(unresolved_json(Some(id)));
     CommandError::Unknown(format!("{text}; whether the change {id} is done is still unknown"))
 }
 
@@ -148,15 +145,12 @@ pub(crate) async fn run(
         Ok(made) => made,
         Err(ConditionError::NotMet(reading)) => {
             let notation = Notation::of(table.definition());
-            if output.is_json() {
-                // If the output cannot be written, the exit code and the message still say that nothing was changed.
-                let _ = output.json(&not_met_json(&reading, &notation).into());
-            }
+            output.tell_failure(not_met_json(&reading, &notation));
             return Err(CommandError::ConditionFalse(not_met_text(key, &reading, &notation)));
         }
         Err(error) => {
-            if output.is_json() && error.is_unknown() {
-                let _ = output.json(&unknown_json(&error).into());
+            if error.is_unknown() {
+                output.tell_failure(unknown_json(&error));
             }
             return Err(error.into());
         }
@@ -225,16 +219,18 @@ fn not_met_text(key: &Key, reading: &Reading, notation: &Notation) -> String {
     }
     let held = match reading.siblings.as_slice() {
         [] => "has no value".to_owned(),
-        [value] if notation.schema().is_some() => {
-            format!(
-                "holds {}",
-                excerpt(&String::from_utf8_lossy(&notation.written_value(&value.bytes)))
-            )
-        }
-        [value] => format!("holds {}", shown(&value.bytes, "a value")),
+        [value] => format!("holds {}", shown_value(&value.bytes, notation)),
         siblings => format!("holds {} concurrent values", siblings.len()),
     };
     format!("not written: the condition is false; {shown_key} {held}")
+}
+
+/// Returns a stored value for a message: the beginning of an item, and any other value as [`shown`] does.
+pub(crate) fn shown_value(stored: &Bytes, notation: &Notation) -> String {
+    match notation.schema() {
+        Some(_) => excerpt(&String::from_utf8_lossy(&notation.written_value(stored))),
+        None => shown(stored, "a value"),
+    }
 }
 
 /// Returns a key or a value for a message: in quotes, or only `what` it is and its length if it is long or no text.

@@ -4,7 +4,7 @@
 use clap::Args;
 use quoit_admin::{
     ClusterView, bytes_text, count_text, hint_json, hint_kind_text, hint_seconds_left, list_text,
-    uptime_text,
+    nodes_json, uptime_text,
 };
 use quoit_client::Client;
 use quoit_protocol::status::NodeStatus;
@@ -33,11 +33,8 @@ pub(crate) async fn show(
         return output.json(&hints_json(&view));
     }
     if !view.silent.is_empty() {
-        let silent: Vec<_> = view.silent.keys().copied().collect();
-        note(&format!(
-            "{} did not answer: hints that are stored there are not shown",
-            list_text(&silent)
-        ));
+        let silent = list_text(&view.silent_nodes());
+        note(&format!("{silent} did not answer: hints that are stored there are not shown"));
     }
     output.text(&render(&view))
 }
@@ -98,8 +95,7 @@ fn hints_json(view: &ClusterView) -> Value {
             "counters": counters(status).collect::<std::collections::BTreeMap<_, _>>(),
         })
     });
-    let silent = view.silent.keys().map(ToString::to_string);
-    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>() })
+    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": nodes_json(view.silent.keys()) })
 }
 
 #[cfg(test)]

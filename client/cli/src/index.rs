@@ -174,11 +174,8 @@ async fn drop_index(
 ) -> Result<(), CommandError> {
     let table = tables::find(client, &index.table).await?;
     client.change_tracking(table.name(), [TrackingChange::DropIndex(index.name.clone())]).await?;
-    if output.is_json() {
-        return output.json(&json!({ "table": index.table, "dropped": index.name }));
-    }
-    note(&format!("the index {} of the table {} is dropped", index.name, index.table));
-    Ok(())
+    let text = format!("the index {} of the table {} is dropped", index.name, index.table);
+    output.tell(&json!({ "table": index.table, "dropped": index.name }), &text)
 }
 
 async fn list(client: &Client, table: Option<&str>, output: Output) -> Result<(), CommandError> {

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::Args;
-use quoit_admin::{Notation, count_of, safe_json};
+use quoit_admin::{Notation, count_of};
 use quoit_client::{
-    ChangeId, Client, ConflictPolicy, Context, Item, Key, KeyAction, Reading, ScanRange, Table,
-    TraceId, Written,
+    Client, ConflictPolicy, Context, Item, Key, KeyAction, Reading, ScanRange, Table, TraceId,
+    Written,
 };
 use serde_json::{Map, Value as Json};
 
@@ -19,7 +19,7 @@ use crate::change::{self, ConditionArguments};
 use crate::command;
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, json_line, note};
 use crate::trace::{self, TraceArguments};
 use crate::{keys, partition, tables};
 
@@ -51,7 +51,7 @@ pub struct PutArguments {
     #[arg(long, conflicts_with_all = ["if_value", "if_context", "context", "blind"])]
     if_absent: bool,
     #[command(flatten)]
-    condition: ConditionArguments,
+    pub(crate) condition: ConditionArguments,
     #[command(flatten)]
     replaced: ReplacedArguments,
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub struct DeleteArguments {
     )]
     all_items: bool,
     #[command(flatten)]
-    condition: ConditionArguments,
+    pub(crate) condition: ConditionArguments,
     #[command(flatten)]
     replaced: ReplacedArguments,
     #[command(flatten)]
@@ -124,20 +124,6 @@ pub struct ScanArguments {
     limit: Option<u64>,
     #[command(flatten)]
     level: ReadLevelArguments,
-}
-
-impl PutArguments {
-    /// The id of the earlier change that this one repeats, if any.
-    pub(crate) fn repeats(&self) -> Option<ChangeId> {
-        self.condition.repeats
-    }
-}
-
-impl DeleteArguments {
-    /// As [`PutArguments::repeats`].
-    pub(crate) fn repeats(&self) -> Option<ChangeId> {
-        self.condition.repeats
-    }
 }
 
 /// Options that determine which versions a write replaces.
@@ -196,7 +182,8 @@ pub(crate) async fn put(
 ) -> Result<(), CommandError> {
     let value = read_value(arguments)?;
     let trace = arguments.trace.id();
-    let table = change::table(client, &arguments.key.table, arguments.repeats(), output).await?;
+    let table =
+        change::table(client, &arguments.key.table, arguments.condition.repeats, output).await?;
     let notation = Notation::of(table.definition());
     notation.check_ttl(arguments.ttl.is_some())?;
     let key = arguments.key.to_key(&notation)?;
@@ -275,7 +262,8 @@ pub(crate) async fn delete(
     output: Output,
 ) -> Result<(), CommandError> {
     let trace = arguments.trace.id();
-    let table = change::table(client, &arguments.key.table, arguments.repeats(), output).await?;
+    let table =
+        change::table(client, &arguments.key.table, arguments.condition.repeats, output).await?;
     let table = trace::apply(arguments.levels.apply(table), trace);
     let notation = Notation::of(table.definition());
     if arguments.all_items {
@@ -366,11 +354,7 @@ fn reading_json(key: &Key, reading: &Reading, notation: &Notation) -> Map<String
 pub(crate) fn item_json(item: &Item, notation: &Notation) -> Json {
     let mut object = notation.key_json(&item.key);
     if let [value] = item.siblings.as_slice() {
-        notation.put_value(&mut object, &value.bytes);
-        object.insert("written_ms".into(), value.written.wall().0.into());
-        if let Some(expires) = value.expires {
-            object.insert("expires_ms".into(), expires.wall().0.into());
-        }
+        notation.put_sibling(&mut object, value);
     } else {
         object.insert("siblings".into(), notation.siblings_json(&item.siblings));
     }
@@ -406,9 +390,7 @@ pub(crate) async fn scan(
         let mut text = Vec::new();
         for item in &items {
             if output.is_json() {
-                text.extend_from_slice(
-                    format!("{}\n", safe_json(item_json(item, &notation).to_string())).as_bytes(),
-                );
+                text.extend(json_line(&item_json(item, &notation)).into_bytes());
                 continue;
             }
             let key = notation.written_key(&item.key);

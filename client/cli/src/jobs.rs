@@ -1,12 +1,12 @@
 //! `quoit jobs`: lists the background jobs of all nodes.
 
 use clap::Args;
-use quoit_admin::{ClusterView, list_text, safe_text};
+use quoit_admin::{ClusterView, nodes_json, safe_text};
 use quoit_client::Client;
 use serde_json::json;
 
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, note_silent};
 use crate::render::Grid;
 use crate::status::AnswerTimeout;
 
@@ -23,14 +23,11 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     let view = arguments.timeout.ask_members(client).await?;
-    let silent = Vec::from_iter(view.silent.keys().copied());
     if output.is_json() {
-        let silent = Vec::from_iter(silent.iter().map(ToString::to_string));
+        let silent = nodes_json(view.silent.keys());
         return output.json(&json!({ "jobs": view.jobs_json(), "silent": silent }));
     }
-    if !silent.is_empty() {
-        note(&format!("{} did not answer", list_text(&silent)));
-    }
+    note_silent(&view.silent_nodes());
     output.text(&render(&view))
 }
 

@@ -4,13 +4,12 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use quoit_admin::{Notation, safe_json, safe_text};
+use quoit_admin::{Notation, safe_text};
 use quoit_client::{Client, Key};
-use serde_json::Value as Json;
 
 use crate::arguments::{ReadLevelArguments, to_bytes};
 use crate::failure::CommandError;
-use crate::output::Output;
+use crate::output::{Output, json_line};
 use crate::tables;
 
 /// List the keys of a table.
@@ -73,15 +72,13 @@ pub(crate) fn escaped(key: &Key) -> Key {
 
 fn put_line(text: &mut Vec<u8>, key: &Key, is_json: bool) {
     if is_json {
-        text.extend_from_slice(
-            safe_json(Json::from(Notation::default().key_json(key)).to_string()).as_bytes(),
-        );
-    } else {
-        text.extend_from_slice(&key.partition);
-        if !key.sort.is_empty() {
-            text.push(b'\t');
-            text.extend_from_slice(&key.sort);
-        }
+        text.extend(json_line(&Notation::default().key_json(key).into()).into_bytes());
+        return;
+    }
+    text.extend_from_slice(&key.partition);
+    if !key.sort.is_empty() {
+        text.push(b'\t');
+        text.extend_from_slice(&key.sort);
     }
     text.push(b'\n');
 }

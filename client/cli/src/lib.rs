@@ -160,8 +160,8 @@ impl DataCommand {
         let output = Output::new(options.json);
         let of_change = output.of_change();
         let repeats = match self {
-            Self::Put(arguments) => arguments.repeats(),
-            Self::Delete(arguments) => arguments.repeats(),
+            Self::Put(arguments) => arguments.condition.repeats,
+            Self::Delete(arguments) => arguments.condition.repeats,
             Self::Add(arguments) => arguments.repeats,
             Self::Edit(arguments) => arguments.repeats,
             // It reads its input first, and has ids of its own to repeat.

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-use quoit_admin::safe_json;
+use quoit_admin::{list_text, safe_json};
+use quoit_ring::NodeId;
 use serde_json::Value;
 
 use crate::failure::CommandError;
@@ -35,7 +36,24 @@ impl Output {
 
     /// Writes a JSON document on one line.
     pub fn json(self, value: &Value) -> Result<(), CommandError> {
-        self.bytes(format!("{}\n", safe_json(value.to_string())).as_bytes())
+        self.bytes(json_line(value).as_bytes())
+    }
+
+    /// Reports what a command has done: to programs as a document, and to people as a note.
+    pub fn tell(self, json: &Value, text: &str) -> Result<(), CommandError> {
+        if self.json {
+            return self.json(json);
+        }
+        note(text);
+        Ok(())
+    }
+
+    /// With `--json`, writes the document that accompanies the error of a command.
+    pub(crate) fn tell_failure(self, json: impl Into<Value>) {
+        if self.json {
+            // If the output cannot be written, the exit code and the message still say what has happened.
+            let _ = self.json(&json.into());
+        }
     }
 
     /// Writes text for people. On a terminal, lines that are too long are broken between words.
@@ -84,6 +102,11 @@ impl Output {
     }
 }
 
+/// Returns a JSON document as a line that is safe to show on a terminal.
+pub(crate) fn json_line(value: &Value) -> String {
+    safe_json(value.to_string()) + "\n"
+}
+
 /// Prints a message for people to standard error. On a terminal, lines that are too long are broken between
 /// words.
 pub fn note(text: &str) {
@@ -93,6 +116,13 @@ pub fn note(text: &str) {
     };
     // If standard error is closed, the message is lost: there is no other place for it.
     let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Names the nodes that have not answered, if there are any.
+pub(crate) fn note_silent(nodes: &[NodeId]) {
+    if !nodes.is_empty() {
+        note(&format!("{} did not answer", list_text(nodes)));
+    }
 }
 
 /// Asks the user to type `expected`, and returns whether that was typed. Returns `None` without asking if standard

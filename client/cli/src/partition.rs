@@ -31,11 +31,7 @@ pub(crate) async fn delete(
             }
         }
     })?;
-    if output.is_json() {
-        return output.json(&json!({ "deleted": deleted }));
-    }
-    note(&format!("deleted: {}", count_of(deleted, "item")));
-    Ok(())
+    output.tell(&json!({ "deleted": deleted }), &format!("deleted: {}", count_of(deleted, "item")))
 }
 
 /// Says so if a key has items with sort keys, which a deletion without a sort key has left.

@@ -5,7 +5,7 @@ mod holders;
 use std::ffi::OsString;
 
 use clap::Args;
-use quoit_admin::{share_json, shares};
+use quoit_admin::{nodes_json, share_json, shares};
 use quoit_client::Client;
 use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
 use serde_json::{Value, json};
@@ -113,7 +113,7 @@ fn ring_json(record: &ClusterRecord, with_vnodes: bool) -> Value {
                 "vnode": vnode.0,
                 "first_token": record.vnodes.first_token(vnode).to_string(),
                 "configuration": record.configuration(vnode).0,
-                "owners": owners.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+                "owners": nodes_json(&owners),
             })
         });
         ring["vnodes"] = vnodes.collect();

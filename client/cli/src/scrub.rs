@@ -3,14 +3,14 @@
 mod pass;
 
 use clap::{Args, Subcommand};
-use quoit_admin::{ClusterView, bytes_text, count_text, list_text, uptime_text};
+use quoit_admin::{ClusterView, bytes_text, count_text, list_text, nodes_json, uptime_text};
 use quoit_client::Client;
 use quoit_protocol::status::ScrubStatus;
 use serde_json::{Value, json};
 
 use crate::clock;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, note_silent};
 use crate::render::Grid;
 use crate::status::AnswerTimeout;
 
@@ -44,10 +44,7 @@ fn show(view: &ClusterView, output: Output) -> Result<(), CommandError> {
     if output.is_json() {
         return output.json(&scrub_json(view));
     }
-    if !view.silent.is_empty() {
-        let silent: Vec<_> = view.silent.keys().copied().collect();
-        note(&format!("{} did not answer", list_text(&silent)));
-    }
+    note_silent(&view.silent_nodes());
     output.text(&render(view, clock::now_ms()))
 }
 
@@ -125,8 +122,7 @@ fn scrub_json(view: &ClusterView) -> Value {
             "dropped_keys_taken_out": scrub.dropped,
         })
     });
-    let silent = view.silent.keys().map(ToString::to_string);
-    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>() })
+    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": nodes_json(view.silent.keys()) })
 }
 
 #[cfg(test)]

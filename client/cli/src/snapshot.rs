@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use quoit_admin::{
-    Shortage, ask_nodes, bytes_text, count_of, count_text, list_text, shortages, uptime_text,
+    Shortage, ask_nodes, bytes_text, count_of, count_text, list_text, nodes_json, shortages,
+    uptime_text,
 };
 use quoit_client::{Client, FailureCode, StatusError, new_trace_id};
 use quoit_protocol::snapshot::{
@@ -459,7 +460,7 @@ async fn delete(client: &Client, name: &str, output: Output) -> Result<(), Comma
     if output.is_json() {
         output.json(&json!({
             "deleted": name,
-            "nodes": nodes.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "nodes": nodes_json(&nodes),
         }))?;
     } else if !nodes.is_empty() {
         output.text(&format!("snapshot {name} deleted on {}\n", list_text(&nodes)))?;

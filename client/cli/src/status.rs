@@ -10,7 +10,7 @@ mod watch;
 use std::time::Duration;
 
 use clap::Args;
-use quoit_admin::{ClusterView, KnownChanges, bytes_text, uptime_text};
+use quoit_admin::{ClusterView, KnownChanges, Problem, bytes_text, uptime_text};
 use quoit_client::Client;
 use quoit_protocol::status::NodeStatus;
 
@@ -84,15 +84,7 @@ pub(crate) async fn show(
 
 /// Returns the problems, the changes of members, the feeds and indexes, and the table of nodes.
 fn render(view: &ClusterView) -> String {
-    let mut text = String::new();
-    let problems = view.problems();
-    if problems.is_empty() {
-        text.push_str("no problems\n");
-    }
-    for problem in problems {
-        text.push_str(&problem.render());
-    }
-    text.push('\n');
+    let mut text = problems_text(view) + "\n";
     if let Some(explanation) = view.shared_datacenters() {
         text.push_str(&format!("{explanation}\n\n"));
     }
@@ -136,6 +128,14 @@ fn render(view: &ClusterView) -> String {
     }
     text.push_str(&grid.render());
     text
+}
+
+/// Returns each problem with its advice, or a line that says that there is none.
+pub(crate) fn problems_text(view: &ClusterView) -> String {
+    match &view.problems()[..] {
+        [] => "no problems\n".to_owned(),
+        problems => problems.iter().map(Problem::render).collect(),
+    }
 }
 
 #[cfg(test)]

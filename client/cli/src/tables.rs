@@ -282,11 +282,7 @@ async fn drop_table(
         confirm_drop(name)?;
     }
     client.drop_table(&stored_name(name)).await?;
-    if output.is_json() {
-        return output.json(&json!({ "dropped": name }));
-    }
-    note(&format!("the table {name} and its data are dropped"));
-    Ok(())
+    output.tell(&json!({ "dropped": name }), &format!("the table {name} and its data are dropped"))
 }
 
 /// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
@@ -326,8 +322,8 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
 fn footnote(view: &ClusterView) -> String {
     let mut text = "KEYS, TOMBSTONES and BYTES are estimates".to_owned();
     if !view.silent.is_empty() {
-        let silent: Vec<_> = view.silent.keys().copied().collect();
-        text.push_str(&format!(", less exact because {} did not answer", list_text(&silent)));
+        let silent = list_text(&view.silent_nodes());
+        text.push_str(&format!(", less exact because {silent} did not answer"));
     }
     text
 }

@@ -9,13 +9,12 @@ use quoit_admin::{
     ContextText, ReportedKey, TRANSACTION_JSON_BYTES_MAX, TransactionReport, WrittenTransaction,
     safe_text,
 };
-use quoit_client::items::limits::excerpt;
 use quoit_client::transaction::{Committed, KeyResult, Obstacle, TransactionError, TransactionId};
 use quoit_client::{Client, TableError, TraceId};
 use serde_json::json;
 
 use crate::arguments::ConnectionOptions;
-use crate::change::shown;
+use crate::change::{shown, shown_value};
 use crate::failure::{CommandError, missing_table, one_line};
 use crate::import::source::{self, SourceError};
 use crate::output::{Output, note};
@@ -150,10 +149,7 @@ fn report_done(
 fn result_text(key: &ReportedKey, result: &KeyResult) -> String {
     let value = match &result.value {
         None => key.returns_value.then(|| "no value".to_owned()),
-        Some(value) if key.notation.schema().is_some() => {
-            Some(excerpt(&String::from_utf8_lossy(&key.notation.written_value(&value.bytes))))
-        }
-        Some(value) => Some(shown(&value.bytes, "a value")),
+        Some(value) => Some(shown_value(&value.bytes, &key.notation)),
     };
     match (value, result.sum) {
         (Some(value), Some(sum)) => format!("{value}, now {sum}"),
@@ -183,10 +179,8 @@ impl TransactArguments {
         let text = safe_text(&one_line(&error)).into_owned();
         match error {
             TransactionError::Refused(ref reasons) => {
-                print_json(
-                    &json!({"done": false, "reasons": report.reasons_json(reasons)}),
-                    output,
-                );
+                let json = json!({"done": false, "reasons": report.reasons_json(reasons)});
+                output.tell_failure(json);
                 if reasons.iter().any(|it| it.obstacle == Some(Obstacle::ConditionFalse)) {
                     CommandError::ConditionFalse(text)
                 } else if error.is_conflict() {
@@ -200,7 +194,7 @@ impl TransactArguments {
             }
             TransactionError::Write(error) => {
                 if error.is_unknown() {
-                    print_json(&json!({"done": null}), output);
+                    output.tell_failure(json!({"done": null}));
                 }
                 error.into()
             }
@@ -213,16 +207,9 @@ impl TransactArguments {
             Some(_) => (json!({"done": null}), "the same --id, within 10 minutes".to_owned()),
             None => (json!({"done": null, "change_id": id.to_string()}), format!("--repeats {id}")),
         };
-        print_json(&document, output);
+        output.tell_failure(document);
         CommandError::Unknown(format!(
             "it is unknown whether the transaction is done; to find out and to do it once at most, repeat it with {how} ({reason})"
         ))
-    }
-}
-
-fn print_json(document: &serde_json::Value, output: Output) {
-    if output.is_json() {
-        // If the output cannot be written, the exit code and the message still say what has happened.
-        let _ = output.json(document);
     }
 }

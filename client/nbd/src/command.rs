@@ -113,11 +113,8 @@ async fn execute(client: &Client, action: &Action, output: Output) -> Result<(),
         Action::Delete(arguments) => return delete(client, arguments, output.of_change()).await,
         Action::Collect { name } => {
             let pieces = find_table(client, name).await?.collect().await.map_err(failure)?;
-            return tell(
-                output,
-                &json!({ "deleted_pieces": pieces }),
-                &format!("{} deleted", count_of(pieces, "dead piece")),
-            );
+            let text = format!("{} deleted", count_of(pieces, "dead piece"));
+            return output.tell(&json!({ "deleted_pieces": pieces }), &text);
         }
         Action::Create(arguments) => create(client, arguments).await?,
         Action::Snapshot { volume, name } => {
@@ -151,19 +148,8 @@ async fn execute(client: &Client, action: &Action, output: Output) -> Result<(),
     let kind = if made.image.is_snapshot() { "snapshot" } else { "volume" };
     let (size, replicas) =
         (bytes_text(made.image.size_bytes), made.table.definition().replicas_text());
-    tell(
-        output.of_change(),
-        &image_json(&made),
-        &format!("the {kind} {} is there: {size}, N={replicas}", made.name),
-    )
-}
-
-fn tell(output: Output, json: &serde_json::Value, text: &str) -> Result<(), CommandError> {
-    if output.is_json() {
-        return output.json(json);
-    }
-    note(text);
-    Ok(())
+    let text = format!("the {kind} {} is there: {size}, N={replicas}", made.name);
+    output.of_change().tell(&image_json(&made), &text)
 }
 
 async fn create(
@@ -219,15 +205,10 @@ async fn delete(
             "not deleted: {name} would be lost for good; to confirm, add --yes"
         )));
     }
+    let json = json!({ "deleted": name });
     if volumes.delete(&name, arguments.take_over).await.map_err(unless_taken_over)? {
         match client.drop_exactly(table.definition()).await {
-            Ok(_) => {
-                return tell(
-                    output,
-                    &json!({ "deleted": name }),
-                    &format!("{name} is deleted, and so is its table"),
-                );
-            }
+            Ok(_) => return output.tell(&json, &format!("{name} is deleted, and so is its table")),
             Err(error) => note(&format!(
                 "the empty table stays until `{} tables drop {}`: {error}",
                 command::client(),
@@ -238,7 +219,7 @@ async fn delete(
     if let Err(error) = volumes.collect().await {
         note(&format!("the space returns within a week: {error}"));
     }
-    tell(output, &json!({ "deleted": name }), &format!("{name} is deleted"))
+    output.tell(&json, &format!("{name} is deleted"))
 }
 
 /// An error of a volume as that of a command.

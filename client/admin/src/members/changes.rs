@@ -16,6 +16,7 @@ use super::datacenters::{Removal, removals, removals_text};
 use super::disks::Disks;
 use super::rescaling::ReplicaChange;
 use crate::command;
+use crate::json::nodes_json;
 use crate::problem::Problem;
 use crate::status::ClusterView;
 use crate::text::{bytes_text, count_text, list_text, uptime_text};
@@ -276,11 +277,10 @@ impl Changes {
 
     /// Returns the staged changes and the progress of the plan as JSON.
     pub fn json(&self) -> Value {
-        let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
         let learners = self.learners().into_iter().map(|learner| {
             json!({
                 "node": learner.node.to_string(),
-                "from": names(&self.sources_of(learner.node)),
+                "from": nodes_json(&self.sources_of(learner.node)),
                 "moves_left": learner.moves_left,
                 "copied_bytes": learner.copied_bytes,
                 "bytes_per_second": learner.bytes_per_second,
@@ -288,9 +288,9 @@ impl Changes {
         });
         json!({
             "staged": self.staged.iter().map(staged_json).collect::<Vec<_>>(),
-            "joining": names(&self.joining),
-            "leaving": names(&self.leaving),
-            "removed": names(&self.dead),
+            "joining": nodes_json(&self.joining),
+            "leaving": nodes_json(&self.leaving),
+            "removed": nodes_json(&self.dead),
             "moves_left": self.moves_left(),
             "seconds_left_estimate": self.seconds_left(),
             "learners": learners.collect::<Vec<_>>(),

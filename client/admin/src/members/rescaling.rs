@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::datacenters::do_levels_meet;
 use crate::command;
 use crate::durability::{Durability, RiskChanges};
+use crate::json::nodes_json;
 use crate::text::{bytes_text, count_of, list_text};
 
 /// The plan for the staged changes of N, which was not started yet.
@@ -228,7 +229,7 @@ impl ReplicaChange {
             "to": to.to_string(),
             "stage": format!("{stage:?}").to_lowercase(),
             "cancelled": is_cancelled,
-            "pending": pending.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+            "pending": nodes_json(pending),
             "moves_left": self.rescaling.steps_left(),
             "text": self.text(),
         })

@@ -1,6 +1,5 @@
 //! The state of the cluster's backups, from what each member has seen in the bucket.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quoit_protocol::backup::{
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::ClusterView;
 use crate::command;
+use crate::json::nodes_json;
 use crate::problem::Problem;
 use crate::text::{list_text, uptime_text};
 
@@ -55,7 +55,7 @@ impl BackupState {
             "newest_complete_ms": self.newest_complete.map(|time| time.0),
             "age_seconds": self.age.map(|age| age.as_secs()),
             "late": self.is_late,
-            "uploading": self.uploading.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+            "uploading": nodes_json(&self.uploading),
         })
     }
 }
@@ -91,13 +91,7 @@ impl ClusterView {
                 command::client()
             ))
         });
-        let mut groups = BTreeMap::<u64, Vec<NodeId>>::new();
-        for (node, status) in &self.answers {
-            if let Some(key) = status.counter(BACKUP_KEY_ID) {
-                groups.entry(key).or_default().push(*node);
-            }
-        }
-        let mut lists: Vec<String> = groups.values().map(|nodes| list_text(nodes)).collect();
+        let mut lists = self.groups_by(BACKUP_KEY_ID);
         lists.sort();
         let differing = (lists.len() > 1).then(|| {
             let what = format!(

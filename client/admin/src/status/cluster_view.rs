@@ -10,6 +10,7 @@ use quoit_ring::{ClusterRecord, Member, NodeId};
 use tokio::time::{Instant, timeout_at};
 
 use crate::members::Changes;
+use crate::text::list_text;
 
 /// How long a member may take to answer.
 pub const STATUS_PATIENCE: Duration = Duration::from_millis(1_500);
@@ -104,6 +105,22 @@ impl ClusterView {
                 }
             }
         }
+    }
+
+    /// The members that have not answered.
+    pub fn silent_nodes(&self) -> Vec<NodeId> {
+        self.silent.keys().copied().collect()
+    }
+
+    /// For each value that members report under this entry of their status, the names of these members.
+    pub(super) fn groups_by(&self, entry: &str) -> Vec<String> {
+        let mut groups = BTreeMap::<u64, Vec<NodeId>>::new();
+        for (node, status) in &self.answers {
+            if let Some(value) = status.counter(entry) {
+                groups.entry(value).or_default().push(*node);
+            }
+        }
+        BTreeSet::from_iter(groups.values()).into_iter().map(|nodes| list_text(nodes)).collect()
     }
 
     /// The members that may still answer.

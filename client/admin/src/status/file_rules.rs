@@ -1,14 +1,10 @@
 //! What `quoit status` says about members whose files give other roles, or revoke other certificates.
 
-use std::collections::BTreeMap;
-
 use quoit_protocol::status::{REVOKED_FINGERPRINT, ROLES_FINGERPRINT};
-use quoit_ring::NodeId;
 
 use super::ClusterView;
 use crate::command;
 use crate::problem::Problem;
-use crate::text::list_text;
 
 /// For each kind of rules: the entry in a node's status, what the rules are called, and their setting.
 const KINDS: [(&str, &str, &str); 2] = [
@@ -20,15 +16,7 @@ impl ClusterView {
     /// Returns a problem for each kind of rules in which the members differ. Nodes of older versions report none.
     pub(super) fn differing_rules(&self) -> impl Iterator<Item = Problem> {
         KINDS.into_iter().filter_map(|(entry, rules, setting)| {
-            let mut groups = BTreeMap::<u64, Vec<NodeId>>::new();
-            for (node, status) in &self.answers {
-                if let Some(fingerprint) = status.counter(entry) {
-                    groups.entry(fingerprint).or_default().push(*node);
-                }
-            }
-            let mut groups: Vec<Vec<NodeId>> = groups.into_values().collect();
-            groups.sort();
-            let lists: Vec<String> = groups.iter().map(|nodes| list_text(nodes)).collect();
+            let lists = self.groups_by(entry);
             (lists.len() > 1).then(|| {
                 let what = format!(
                     "the members differ in their {rules} ({}): a client that one refuses may use another",

@@ -1,7 +1,6 @@
 //! Shows access rules, as tables or as JSON.
 
-use quoit_admin::list_text;
-use quoit_ring::NodeId;
+use quoit_admin::{list_text, nodes_json};
 use quoit_ring::access::{Access, AccessToken, Grant, Hex, Revocation, Role};
 use serde_json::{Value, json};
 
@@ -52,7 +51,6 @@ pub(super) fn roles_text(grants: Option<&[Grant]>) -> String {
 
 pub(super) fn json(rules: &Rules) -> Value {
     let Access { default_role, clients, tokens, revoked, .. } = &rules.access;
-    let nodes = |nodes: &[NodeId]| Value::from_iter(nodes.iter().map(NodeId::to_string));
     let clients =
         clients.iter().map(|(name, grants)| json!({ "name": name, "roles": roles_json(grants) }));
     json!({
@@ -61,8 +59,8 @@ pub(super) fn json(rules: &Rules) -> Value {
         "clients": Value::from_iter(clients),
         "tokens": Value::from_iter(tokens.iter().map(token_json)),
         "revoked": Value::from_iter(revoked.iter().map(revocation_json)),
-        "in_force_on": nodes(&rules.enforcing),
-        "behind": nodes(&rules.behind),
+        "in_force_on": nodes_json(&rules.enforcing),
+        "behind": nodes_json(&rules.behind),
     })
 }
 

@@ -1,18 +1,16 @@
 //! `quoit ls` and `quoit rm` for objects.
 
-use std::fmt::Write;
-
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use quoit_admin::{bytes_text, count_of, safe_json, safe_text};
+use quoit_admin::{bytes_text, count_of, safe_text};
 use quoit_client::Client;
-use quoit_client::objects::{Condition, ListingRange, Object};
+use quoit_client::objects::{Condition, ListingRange, Object, ObjectInfo};
 use serde_json::json;
 
 use super::Url;
 use crate::clock::utc_text;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, json_line, note};
 use crate::progress::Lines;
 
 /// Number of objects that are deleted at the same time.
@@ -59,29 +57,25 @@ pub(super) async fn list(
         if rows.is_empty() && range.after.is_empty() {
             note(&format!("no object begins with {}", arguments.url));
         }
-        let mut text = String::new();
-        for (key, info) in rows {
-            let _ = match (info, output.is_json()) {
-                (Some(info), true) => {
-                    let line = json!({ "key": key, "bytes": info.size, "etag": info.etag.to_string(), "modified_ms": info.modified.0 });
-                    writeln!(text, "{}", safe_json(line.to_string()))
-                }
-                (None, true) => {
-                    writeln!(text, "{}", safe_json(json!({ "prefix": key }).to_string()))
-                }
-                (Some(info), false) => writeln!(
-                    text,
-                    "{}  {:>10}  {}",
-                    utc_text(info.modified.0),
-                    bytes_text(info.size),
-                    safe_text(key)
-                ),
-                (None, false) => writeln!(text, "{:>32}  {}", "folder", safe_text(key)),
-            };
-        }
+        let text: String = rows.into_iter().map(|(key, info)| line(key, info, output)).collect();
         output.bytes(text.as_bytes())?;
         let Some(next) = listing.next else { return Ok(()) };
         range.after = next;
+    }
+}
+
+/// The line of an object or, without `info`, of a folder.
+fn line(key: &str, info: Option<&ObjectInfo>, output: Output) -> String {
+    match (info, output.is_json()) {
+        (Some(info), true) => json_line(
+            &json!({ "key": key, "bytes": info.size, "etag": info.etag.to_string(), "modified_ms": info.modified.0 }),
+        ),
+        (None, true) => json_line(&json!({ "prefix": key })),
+        (Some(info), false) => {
+            let time = utc_text(info.modified.0);
+            format!("{time}  {:>10}  {}\n", bytes_text(info.size), safe_text(key))
+        }
+        (None, false) => format!("{:>32}  {}\n", "folder", safe_text(key)),
     }
 }
 
@@ -118,9 +112,6 @@ pub(super) async fn remove(
             "{url} is no object; --recursive deletes a folder"
         )));
     }
-    if output.is_json() {
-        return output.json(&json!({ "deleted": deleted }));
-    }
-    note(&format!("deleted {}", count_of(deleted, "object")));
-    Ok(())
+    let text = format!("deleted {}", count_of(deleted, "object"));
+    output.tell(&json!({ "deleted": deleted }), &text)
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::patience::Patience;
 use crate::arguments::ConnectionOptions;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::Output;
 
 /// The default number of owners of each virtual node.
 const REPLICATION: u8 = 3;
@@ -89,10 +89,7 @@ pub(crate) async fn init(
     if is_created {
         wait_until_served(options, &mut patience).await?;
     }
-    if output.is_json() {
-        return output.json(&json!({ "cluster": cluster.to_string(), "created": is_created }));
-    }
-    note(&match marker {
+    let text = match marker {
         _ if is_created => {
             format!("made cluster {cluster} of {}", count_of(arguments.nodes.into(), "node"))
         }
@@ -102,8 +99,8 @@ pub(crate) async fn init(
             file.display()
         ),
         None => format!("cluster {cluster} exists already, and nothing was changed"),
-    });
-    Ok(())
+    };
+    output.tell(&json!({ "cluster": cluster.to_string(), "created": is_created }), &text)
 }
 
 /// The file of `--once`, if it exists.

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use futures_util::future::{join, join_all};
-use quoit_admin::{ClusterView, STATUS_PATIENCE, list_text, tables_at_risk, tables_text};
+use quoit_admin::{
+    ClusterView, STATUS_PATIENCE, list_text, nodes_json, tables_at_risk, tables_text,
+};
 use quoit_client::{Client, MembersError};
 use quoit_protocol::members::{Members, MembersChange};
 use quoit_ring::layout::{recover as recovered_record, recover_accepted};
@@ -88,8 +90,8 @@ pub(crate) async fn recover(
     if output.is_json() {
         output.json(&json!({
             "epoch": recovered.epoch.0,
-            "followed_by": outcome.following.iter().map(NodeId::to_string).collect::<Vec<_>>(),
-            "lost": lost.iter().map(NodeId::to_string).collect::<Vec<_>>(),
+            "followed_by": nodes_json(&outcome.following),
+            "lost": nodes_json(lost),
             "tables_at_risk": tables,
         }))?;
     }

@@ -96,11 +96,8 @@ pub(crate) async fn resize(
     let mut patience = Patience::new(options);
     let client = loop {
         if arguments.leave_only && has_no_cluster(options, wanted.len()).await? {
-            if output.is_json() {
-                return output.json(&json!({ "members": [] }));
-            }
-            note("all nodes are empty, so no member has to leave");
-            return Ok(());
+            let text = "all nodes are empty, so no member has to leave";
+            return output.tell(&json!({ "members": [] }), text);
         }
         if let Some(client) = patience.try_connect(options).await? {
             break client;

@@ -83,11 +83,8 @@ pub(crate) async fn run(
         }
     }
     let view = wait(client, &arguments.timeout, record, count).await?;
-    if output.is_json() {
-        return output.of_change().json(&view.shards_json());
-    }
-    note(&format!("each member runs {}", count_of(view.shards().unwrap_or(1), "shard")));
-    Ok(())
+    let text = format!("each member runs {}", count_of(view.shards().unwrap_or(1), "shard"));
+    output.of_change().tell(&view.shards_json(), &text)
 }
 
 /// Fails unless each living member confirms that it can run `count` shards.

@@ -287,11 +287,7 @@ async fn stage(
         answer = present.change(client, MembersChange::Stage(changes)).await?.record;
         answer.as_ref().unwrap_or(record)
     };
-    if output.is_json() {
-        return output.json(&Changes::of(record).json());
-    }
-    note(&staged_note(staged_in(record), &removed));
-    Ok(())
+    output.tell(&Changes::of(record).json(), &staged_note(staged_in(record), &removed))
 }
 
 /// Says what is staged, and what to do next. `removed` are the members that the command has removed.

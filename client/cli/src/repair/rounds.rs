@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use quoit_admin::{
-    ask_nodes, bytes_text, count_of, count_text, datacenters_json, list_text, uptime_text,
+    ask_nodes, bytes_text, count_of, count_text, datacenters_json, list_text, nodes_json,
+    uptime_text,
 };
 use quoit_client::{Client, StatusError};
 use quoit_protocol::AskRepair;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use crate::command;
 use crate::failure::CommandError;
 use crate::members::member_ids;
-use crate::output::{Output, note};
+use crate::output::{Output, note_silent};
 use crate::progress::Steps;
 use crate::render::Grid;
 
@@ -105,12 +106,6 @@ impl Answers {
             _ => Ok(answers),
         }
     }
-
-    fn note_silent(&self) {
-        if !self.silent.is_empty() {
-            note(&format!("{} did not answer", list_text(&self.silent)));
-        }
-    }
 }
 
 /// Returns the time up to which this replica of a virtual node has everything that the other replicas had.
@@ -143,7 +138,7 @@ pub(super) async fn show(
     if output.is_json() {
         return output.json(&repair_json(&answers, &client.record()));
     }
-    answers.note_silent();
+    note_silent(&answers.silent);
     let mut text = render(&answers);
     if arguments.vnodes {
         text.push('\n');
@@ -296,8 +291,7 @@ fn repair_json(answers: &Answers, record: &ClusterRecord) -> Value {
             "vnodes": vnodes.collect::<Vec<_>>(),
         })
     });
-    let silent = answers.silent.iter().map(ToString::to_string);
-    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": silent.collect::<Vec<_>>() })
+    json!({ "nodes": nodes.collect::<Vec<_>>(), "silent": nodes_json(&answers.silent) })
 }
 
 pub(super) async fn run(
@@ -307,7 +301,7 @@ pub(super) async fn run(
 ) -> Result<(), CommandError> {
     let what = arguments.selection.request(client)?;
     let begun = Answers::ask(client, AskRepair { run: true, ..what }).await?;
-    begun.note_silent();
+    note_silent(&begun.silent);
     if begun.nodes.is_empty() {
         return Err(CommandError::NotDone("no node answers: nothing was begun".to_owned()));
     }
@@ -331,10 +325,9 @@ pub(super) async fn run(
         }
     }
     if output.is_json() {
-        let silent = begun.silent.iter().map(ToString::to_string);
         return output.json(&json!({
-            "nodes": round.since.keys().map(ToString::to_string).collect::<Vec<_>>(),
-            "silent": silent.collect::<Vec<_>>(),
+            "nodes": nodes_json(round.since.keys()),
+            "silent": nodes_json(&begun.silent),
             "comparisons": all,
             "done": done,
         }));

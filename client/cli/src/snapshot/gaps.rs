@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_admin::{ask_nodes, count_of, list_text, successes};
+use quoit_admin::{ask_nodes, count_of, list_text, nodes_json, successes};
 use quoit_client::{Client, FailureCode};
 use quoit_protocol::snapshot::{Origin, PartGaps};
 use quoit_ring::NodeId;
@@ -70,7 +70,7 @@ impl Gaps {
 
     pub(super) fn json(&self) -> Value {
         let gap = |(name, gap): (&String, &Gap)| {
-            let missing: Vec<String> = gap.missing.iter().map(ToString::to_string).collect();
+            let missing = nodes_json(&gap.missing);
             json!({ "snapshot": name, "missing": missing, "mixed": gap.is_mixed })
         };
         self.0.iter().map(gap).collect()

@@ -16,7 +16,7 @@ use super::replicas::{Replicas, ReplicasParser};
 use super::{QuotaArguments, default_table_options, options_text, table_json};
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::Output;
 
 #[derive(Debug, Args)]
 pub(super) struct CreateArguments {
@@ -113,11 +113,7 @@ pub(super) async fn create(
         )));
     };
     let table = &arguments.quota.complete(client, table).await?;
-    if output.is_json() {
-        return output.json(&table_json(table));
-    }
-    note(&created_text(table, &options));
-    Ok(())
+    output.tell(&table_json(table), &created_text(table, &options))
 }
 
 async fn send(

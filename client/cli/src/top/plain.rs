@@ -4,16 +4,10 @@ use quoit_admin::ClusterOverview;
 
 use super::panes::{Pane, Rows};
 use crate::render::Grid;
+use crate::status::problems_text;
 
 pub(super) fn render(overview: &ClusterOverview) -> String {
-    let mut text = String::new();
-    let problems = overview.view.problems();
-    if problems.is_empty() {
-        text.push_str("no problems\n");
-    }
-    for problem in problems {
-        text.push_str(&problem.render());
-    }
+    let mut text = problems_text(&overview.view);
     for pane in Pane::ALL {
         let rows = pane.rows(overview);
         if rows.rows.is_empty() {

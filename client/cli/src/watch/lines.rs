@@ -8,6 +8,8 @@ use quoit_client::{ConflictPolicy, Value};
 use quoit_ring::Table;
 use serde_json::{Value as Json, json};
 
+use crate::output::json_line;
+
 /// Formats the events of one table.
 pub(super) struct Lines {
     notation: Notation,
@@ -26,7 +28,7 @@ impl Lines {
         if self.is_json {
             let mut object = self.notation.event_json(event);
             object.insert("cursor".to_owned(), cursor().to_string().into());
-            return safe_json(Json::from(object).to_string()) + "\n";
+            return json_line(&object.into());
         }
         let key = self.notation.written_key(&event.key);
         let sort =
