@@ -13,7 +13,6 @@ use quoit_client::{
 };
 use quoit_gateway::{Gateway, Need, Requester};
 use quoit_items::Path;
-use tokio::time::Instant;
 
 use crate::attempt;
 use crate::error::{Error, refuse_if};
@@ -93,7 +92,7 @@ impl Context<'_> {
 
     /// Begins a transaction. It can name only tables that this context has given out, and has the timeout and the trace of the first one.
     pub(crate) async fn transaction(&self) -> Result<Transaction, Error> {
-        Ok(self.requester.client(Need::Connect, Instant::now() + TIMEOUT).await?.transaction())
+        Ok(self.requester.client(Need::Connect, TIMEOUT).await?.transaction())
     }
 
     pub(crate) fn now(&self) -> WallTime {

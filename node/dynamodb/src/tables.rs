@@ -8,7 +8,6 @@ use std::sync::Arc;
 use quoit_client::tracking::{Feed, Index, Tracking, TrackingChange};
 use quoit_client::{Client, ClusterId, ClusterRecord, TableId, TableSchema};
 use quoit_gateway::{ActionOutcome, Need};
-use tokio::time::Instant;
 
 use crate::context::{Context, TIMEOUT};
 use crate::error::{Error, Kind};
@@ -62,7 +61,7 @@ impl Catalog {
     /// Checks the client's right, and fetches the record.
     pub(crate) async fn open(context: &Context<'_>, need: Need<'_>) -> Result<Self, Error> {
         context.check(need)?;
-        let client = context.requester.client(need, Instant::now() + TIMEOUT).await?;
+        let client = context.requester.client(need, TIMEOUT).await?;
         let record = client.refresh_record().await?;
         Ok(Self { client, record })
     }

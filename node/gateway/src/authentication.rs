@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use quoit_certificates::authority::ClusterSecret;
 use quoit_certificates::material::{TlsError, TlsMaterial, revocation_lists};
 use quoit_certificates::roles::AccessRules;
-use quoit_protocol::rights::Rights;
 use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
 use rustls::pki_types::UnixTime;
@@ -18,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use crate::access::{Access, Remote, TokenError};
 use crate::signing_keys::SigningKeys;
 use crate::tls::{self, Accepting, HttpsError};
-use crate::{GatewaySettings, Host, HttpRequest, Refusal};
+use crate::{GatewaySettings, Host, Refusal};
 
 /// Tokens or certificates that cannot be used. Nothing was started.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +38,8 @@ pub struct Authentication {
     pub(crate) access: Access,
     pub(crate) keys: SigningKeys,
     tls: Option<Accepting>,
-    generation: u64,
+    /// The number that tells this value from those before and after a reload.
+    pub(crate) generation: u64,
 }
 
 /// The client of a connection, and the generation of [`Authentication`] that accepted the connection.
@@ -99,26 +99,9 @@ impl Authentication {
         &self.access.tokens
     }
 
-    /// The number that tells this value from those before and after a reload.
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation
-    }
-
     /// Accepts TLS connections; `None` if HTTPS is not configured.
     pub(crate) fn acceptor(&self) -> Option<TlsAcceptor> {
         self.tls.as_ref().map(|tls| tls.acceptor.clone())
-    }
-
-    /// The rights of a request's client, or the reason why the client is not accepted.
-    pub(crate) fn check(
-        &self,
-        caller: &Caller,
-        request: &HttpRequest,
-        token: Option<&[u8]>,
-        host: &dyn Host,
-    ) -> Result<Rights, Refusal> {
-        let recorded = self.check_connection(caller, host)?;
-        self.access.check(&recorded, &caller.remote, token, request.headers(), request.uri())
     }
 
     /// Refuses a connection over which no request is accepted. Otherwise returns the rules of the cluster record.

@@ -18,5 +18,7 @@ pub trait Endpoint: Send + Sync + 'static {
     ) -> impl Future<Output = HttpResponse> + Send;
 
     /// Does the work that belongs to no request. The server calls this once, and drops the future when it stops.
-    fn run_in_background(&self, gateway: &Gateway) -> impl Future<Output = ()> + Send;
+    fn run_in_background(&self, _gateway: &Gateway) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
 }

@@ -76,7 +76,11 @@ impl Gateway {
         request: &HttpRequest,
         token: Option<&[u8]>,
     ) -> Result<Requester, Refusal> {
-        let rights = self.authentication().check(caller, request, token, self.host())?;
+        let authentication = self.authentication();
+        let recorded = authentication.check_connection(caller, self.host())?;
+        let access = &authentication.access;
+        let rights =
+            access.check(&recorded, &caller.remote, token, request.headers(), request.uri())?;
         Ok(Requester::new(self.clone(), rights, caller.remote.address))
     }
 

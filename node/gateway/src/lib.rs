@@ -56,7 +56,7 @@ pub use quoit_ring::Table as TableDefinition;
 pub use quoit_ring::WallTime;
 pub use refusal::Refusal;
 pub use requester::Requester;
-pub use response::{Body, HttpResponse, holding};
+pub use response::{Body, HttpResponse, holding, streamed};
 pub use server::{HttpError, HttpServer, HttpThread};
 pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
 pub use signed::{SignatureRefusal, SignedRequest, signed_at};

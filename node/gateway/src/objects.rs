@@ -6,15 +6,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, Full};
 use hyper::HeaderMap;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use hyper::header::{ACCEPT_RANGES, ETAG, HeaderName, HeaderValue, IF_RANGE, LAST_MODIFIED, RANGE};
 use quoit_client::objects::{
-    Attributes, Condition, Etag, HEADERS, ObjectError, ObjectInfo, Reader, Tags,
+    Attributes, Bucket, Condition, Etag, HEADERS, Object, ObjectError, ObjectInfo, Reader, Tags,
 };
 
-use crate::{Body, Refusal, WallTime, log_target};
+use crate::{Body, HttpResponse, Refusal, Requester, WallTime, holding, log_target, streamed};
 
 /// How long the client of an upload may send nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -143,18 +143,27 @@ pub fn content_range(range: &Range<u64>, size: u64) -> String {
     }
 }
 
-/// The number of bytes that the reading of a range takes. Each chunk is fetched whole.
-pub fn fetched_bytes(range: &Range<u64>, size: u64) -> u64 {
-    const CHUNK_BYTES: u64 = 1 << 20;
-    size.min((range.end - range.start).saturating_add(CHUNK_BYTES))
-}
-
-/// Makes the body of an answer from a reader. The answer must have `Content-Length`: if a later chunk cannot be read, the body ends
-/// early, and the client sees a broken connection.
+/// An answer with a range of an object, which keeps the room of its transfer. The caller must add `Content-Length`: if a later
+/// chunk cannot be read, the body ends early, and the client sees a broken connection.
 ///
 /// # Errors
-/// If the first chunk cannot be read.
-pub async fn body_of(mut reader: Reader, length: u64) -> Result<Body, ObjectError> {
+/// If the transfer gets no room, or if the first chunk cannot be read.
+pub async fn download<E: From<Refusal> + From<ObjectError>>(
+    requester: &Requester,
+    bucket: &Bucket,
+    object: &Object,
+    range: Range<u64>,
+) -> Result<HttpResponse, E> {
+    const CHUNK_BYTES: u64 = 1 << 20;
+    let length = range.end - range.start;
+    // Each chunk is fetched whole.
+    let fetched_bytes = object.info.size.min(length.saturating_add(CHUNK_BYTES));
+    let memory = requester.transfers().reserve(Some(fetched_bytes)).await?;
+    let reader = bucket.read(object, range).await?;
+    Ok(holding(HttpResponse::new(body_of(reader, length).await?), memory))
+}
+
+async fn body_of(mut reader: Reader, length: u64) -> Result<Body, ObjectError> {
     let first = reader.next().await?.unwrap_or_default();
     if first.len() as u64 == length {
         return Ok(Full::new(first).boxed_unsync());
@@ -166,8 +175,7 @@ pub async fn body_of(mut reader: Reader, length: u64) -> Result<Body, ObjectErro
             None
         }
     });
-    Ok(StreamBody::new(stream::iter([first]).chain(rest).map(|bytes| Ok(Frame::data(bytes))))
-        .boxed_unsync())
+    Ok(streamed(stream::iter([first]).chain(rest)))
 }
 
 /// The next bytes of an upload; `None` at its end.

@@ -94,11 +94,11 @@ impl Requester {
         Ok(target)
     }
 
-    /// The cluster's client, which the endpoint must use only for what `need` covers. Waits for the connection until
-    /// `deadline`.
-    pub async fn client(&self, need: Need<'_>, deadline: Instant) -> Result<Client, Refusal> {
+    /// The cluster's client, which the endpoint must use only for what `need` covers. Waits for the connection for up to
+    /// `timeout`.
+    pub async fn client(&self, need: Need<'_>, timeout: Duration) -> Result<Client, Refusal> {
         self.check(need)?;
-        self.gateway.cluster.client(deadline).await
+        self.gateway.cluster.client(Instant::now() + timeout).await
     }
 
     /// The sizes of tables in the record of `client`, in the order of `tables`. They are at most two seconds old. A size is

@@ -271,7 +271,7 @@ async fn serve_connection(
 ) {
     // Otherwise the system delays short answers until the client has acknowledged the bytes before (Nagle).
     let _ = stream.set_nodelay(true);
-    let (generation, acceptor) = (authentication.generation(), authentication.acceptor());
+    let (generation, acceptor) = (authentication.generation, authentication.acceptor());
     // A long connection must not keep tokens in memory that a reload has replaced.
     drop(authentication);
     let is_tls = match &acceptor {
@@ -284,33 +284,15 @@ async fn serve_connection(
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(if is_of_s3 { S3_WRITE_TIMEOUT } else { WRITE_TIMEOUT }));
     let stream = Box::pin(stream);
-    match acceptor {
-        Some(acceptor) if is_tls => {
-            let handshake = tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await;
-            let Ok(Ok(stream)) = handshake else { return };
-            let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
-            let remote = Remote { address: Some(address), encrypted: true, certificates };
-            serve_requests(
-                stream,
-                Caller { remote, generation, is_of_s3 },
-                handler,
-                place,
-                watcher,
-            )
-            .await;
-        }
-        _ => {
-            let remote = Remote { address: Some(address), ..Remote::default() };
-            serve_requests(
-                stream,
-                Caller { remote, generation, is_of_s3 },
-                handler,
-                place,
-                watcher,
-            )
-            .await;
-        }
-    }
+    let remote = Remote { address: Some(address), encrypted: is_tls, ..Remote::default() };
+    let mut caller = Caller { remote, generation, is_of_s3 };
+    let Some(acceptor) = acceptor.filter(|_| is_tls) else {
+        return serve_requests(stream, caller, handler, place, watcher).await;
+    };
+    let handshake = tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await;
+    let Ok(Ok(stream)) = handshake else { return };
+    caller.remote.certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
+    serve_requests(stream, caller, handler, place, watcher).await;
 }
 
 /// Whether the client begins a TLS handshake. Plain connections are accepted beside HTTPS too, for health and

@@ -113,7 +113,9 @@ impl Gateway {
             return Err(SignatureRefusal::UnknownId);
         }
         let body = self.body_memory.read_from(body, body_bytes_max, Sender::Unverified).await?;
-        let token = authentication.keys.signer(&tokens, &claim, &body.bytes)?;
+        let text = claim.string_to_sign(&body.bytes);
+        let (token, _) =
+            authentication.keys.signer_of(&tokens, claim.scope(), &text, claim.signature())?;
         Ok((access.rights_of_token(&recorded, token), body))
     }
 }

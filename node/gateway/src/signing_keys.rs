@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quoit_certificates::authority::ClusterSecret;
 use quoit_protocol::access::TokenText;
 use quoit_ring::access::AccessToken;
-use quoit_signature::{Claim, MISMATCH, SigningKey, StringToSign};
+use quoit_signature::{MISMATCH, SigningKey, StringToSign};
 
 use crate::{Refusal, SignatureRefusal};
 
@@ -42,16 +42,6 @@ impl SigningKeys {
         secret: Option<ClusterSecret>,
     ) -> Self {
         Self { of_file, secret, cache: Mutex::default() }
-    }
-
-    /// The one of `tokens` that has signed the request with this body.
-    pub(crate) fn signer<'a>(
-        &self,
-        tokens: &[&'a AccessToken],
-        claim: &Claim<'_>,
-        body: &[u8],
-    ) -> Result<&'a AccessToken, SignatureRefusal> {
-        Ok(self.signer_of(tokens, claim.scope(), &claim.string_to_sign(body), claim.signature())?.0)
     }
 
     /// The one of `tokens` that has signed a text, with its key for this scope.
@@ -119,7 +109,7 @@ impl SigningKeys {
 #[cfg(test)]
 mod tests {
     use quoit_certificates::authority::token_hash;
-    use quoit_signature::{Authorization, Credentials, Signer, Timestamp};
+    use quoit_signature::{Authorization, Claim, Credentials, Signer, Timestamp};
 
     use super::*;
 
@@ -145,7 +135,8 @@ mod tests {
         Signer::new(credentials, region, "dynamodb").unwrap().sign(&mut head, b"{}", now);
         let authorization = Authorization::read(&head.headers).unwrap().unwrap();
         let claim = Claim::new(&authorization, &head, "dynamodb", now).unwrap();
-        keys.signer(tokens, &claim, b"{}").map(|token| token.hash)
+        let text = claim.string_to_sign(b"{}");
+        keys.signer_of(tokens, claim.scope(), &text, claim.signature()).map(|(token, _)| token.hash)
     }
 
     #[test]

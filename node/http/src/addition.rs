@@ -7,7 +7,7 @@ use quoit_admin::fields;
 use quoit_gateway::Requester;
 
 use crate::changes::{self, Changed, ExactConditions};
-use crate::problem::{Kind, Problem};
+use crate::problem::Problem;
 use crate::query::Query;
 use crate::response::{self, JSON, Response};
 use crate::tag::{self, Preconditions, Tag};
@@ -46,13 +46,8 @@ pub(crate) async fn add(
 /// Accepts only JSON, also without a body. This keeps out web pages of other sites, which cannot send this type: see
 /// `access`.
 fn check_type(headers: &HeaderMap) -> Result<(), Problem> {
-    match body::media_type(headers) {
-        Some(given) if given.eq_ignore_ascii_case("application/json") => Ok(()),
-        _ => {
-            let detail = "send Content-Type: application/json, and the number to add as the body";
-            Err(Problem::new(Kind::UnsupportedMediaType, detail).closing())
-        }
-    }
+    let detail = "send Content-Type: application/json, and the number to add as the body";
+    body::require_type(headers, "application/json", detail)
 }
 
 /// Reads the number to add. An empty body stands for 1.

@@ -3,18 +3,18 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, HOST, HeaderName, HeaderValue};
+use hyper::header::{ALLOW, HOST, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Version};
 use quoit_client::NodeId;
 use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Host, Requester, holding};
 
 use crate::page::ClusterDocument;
-use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::problem::{Kind, Problem};
 use crate::repetition::Repetition;
 use crate::response::{self, JSON, Response};
 use crate::rights::{self, bearer_token};
-use crate::route::{DataRoute, Route};
+use crate::route::{DataRoute, Route, TableRoute};
 use crate::tag::{self, Preconditions, Unmet};
 use crate::{
     addition, batch, edit, health, indexes, items, keys, listing, objects, owners, partition,
@@ -78,9 +78,7 @@ impl Endpoint for Api {
             Ok(answered) => answered,
             Err(_) if is_write => {
                 let detail = "the request was not answered in time; it may be done, now or later";
-                Err(Problem::new(Kind::UnknownOutcome, detail)
-                    .with_outcome(WriteOutcome::Unknown)
-                    .closing())
+                Err(Problem::unknown(detail).closing())
             }
             Err(_) => {
                 Err(Problem::new(Kind::TimedOut, "the request was not answered in time").closing())
@@ -100,10 +98,7 @@ impl Endpoint for Api {
             }
         };
         // A browser must not guess that a stored value is HTML, and run its scripts.
-        response.headers_mut().insert(
-            HeaderName::from_static("x-content-type-options"),
-            HeaderValue::from_static("nosniff"),
-        );
+        response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         response
     }
 
@@ -211,62 +206,31 @@ async fn dispatch(
     let request = received.request();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     // Only single keys and objects have entity tags, and writes check their preconditions before they change anything.
-    let preconditions =
-        match is_read && !matches!(route, DataRoute::Key { .. } | DataRoute::Object { .. }) {
-            true => Preconditions::of_headers(request.headers())?,
-            false => Preconditions::default(),
-        };
+    let has_tag = matches!(route, DataRoute::Table(_, TableRoute::Key(_) | TableRoute::Object(_)));
+    let preconditions = if is_read && !has_tag {
+        Preconditions::of_headers(request.headers())?
+    } else {
+        Preconditions::default()
+    };
     let action = rights::action(&route, request.method());
     let response = match route {
         DataRoute::Tables => tables::list(&requester, received.take()).await?,
-        DataRoute::Table { table, full_name }
-            if matches!(*received.request().method(), Method::PUT | Method::PATCH) =>
-        {
-            let changed = tables::serve(&requester, &full_name, received.take()).await;
-            rights::note_change(&requester, action, &table, &changed);
-            changed?
+        DataRoute::Transactions => transactions::serve(&requester, received.take()).await?,
+        DataRoute::Table(table, TableRoute::Batch) => {
+            let admitted = batch::admit(&requester, &table, received.request()).await?;
+            admitted.serve(requester, received.take())
         }
-        DataRoute::Table { full_name, .. } => {
-            tables::serve(&requester, &full_name, received.take()).await?
-        }
-        DataRoute::Keys { table } => listing::serve(&requester, &table, received.take()).await?,
-        DataRoute::Key { table, partition } if received.request().method() == Method::PATCH => {
-            edit::serve(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Key { table, partition } => {
-            keys::serve(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Add { table, partition } => {
-            addition::add(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Items { table, partition } if received.request().method() == Method::DELETE => {
-            partition::delete(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Items { table, partition } => {
-            items::serve(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Owners { table, partition } => {
-            owners::serve(&requester, &table, partition, received.take()).await?
-        }
-        DataRoute::Watch { table } => {
+        DataRoute::Table(table, route) => {
             // Only the opening counts as a request in progress. Watches have a limit of their own.
-            let _opening = permit.take();
-            watch::serve((gateway, caller), &requester, &table, received.take()).await?
-        }
-        DataRoute::Indexes { table, route } => {
-            let answered = indexes::serve(&requester, &table, route, received.take()).await;
-            if !is_read {
+            let _opening = permit.take_if(|_| route == TableRoute::Watch);
+            let is_audited =
+                !is_read && matches!(route, TableRoute::Definition(_) | TableRoute::Indexes(_));
+            let request = received.take();
+            let answered = serve_table(gateway, caller, &requester, &table, route, request).await;
+            if is_audited {
                 rights::note_change(&requester, action, &table, &answered);
             }
             answered?
-        }
-        DataRoute::Object { table, key } => {
-            Box::pin(objects::serve(gateway, &requester, (&table, &key), received.take())).await?
-        }
-        DataRoute::Transactions => transactions::serve(&requester, received.take()).await?,
-        DataRoute::Batch { table } => {
-            let admitted = batch::admit(&requester, &table, received.request()).await?;
-            admitted.serve(requester, received.take())
         }
     };
     let response = match preconditions.check_untagged(true) {
@@ -278,10 +242,44 @@ async fn dispatch(
     Ok(holding(response, permit))
 }
 
+/// Calls the function for the route and the method. The route must support the method.
+async fn serve_table(
+    gateway: &Gateway,
+    caller: &Caller,
+    requester: &Requester,
+    table: &str,
+    route: TableRoute,
+    request: Request<Incoming>,
+) -> Result<Response, Problem> {
+    match route {
+        TableRoute::Definition(full_name) => tables::serve(requester, &full_name, request).await,
+        TableRoute::Keys => listing::serve(requester, table, request).await,
+        TableRoute::Key(key) => match *request.method() {
+            Method::PUT => keys::put(requester, table, key, request).await,
+            Method::PATCH => edit::serve(requester, table, key, request).await,
+            Method::DELETE => keys::delete(requester, table, key, request).await,
+            _ => keys::get(requester, table, key, request).await,
+        },
+        TableRoute::Add(key) => addition::add(requester, table, key, request).await,
+        TableRoute::Items(key) => match *request.method() {
+            Method::DELETE => partition::delete(requester, table, key, request).await,
+            _ => items::serve(requester, table, key, request).await,
+        },
+        TableRoute::Owners(key) => owners::serve(requester, table, key, request).await,
+        TableRoute::Watch => watch::serve((gateway, caller), requester, table, request).await,
+        TableRoute::Indexes(route) => indexes::serve(requester, table, route, request).await,
+        TableRoute::Object(key) => {
+            Box::pin(objects::serve(gateway, requester, (table, &key), request)).await
+        }
+        TableRoute::Batch => unreachable!("`dispatch` serves batches"),
+    }
+}
+
 /// Whether a request is a batch.
 fn is_batch(request: &Request<Incoming>) -> bool {
+    let route = Route::of(request.uri().path());
     request.method() == Method::POST
-        && matches!(Route::of(request.uri().path()), Ok(Route::Data(DataRoute::Batch { .. })))
+        && matches!(route, Ok(Route::Data(DataRoute::Table(_, TableRoute::Batch))))
 }
 
 /// Refuses a request with no `Host`, several, or a malformed one (RFC 9112, section 3.2). A proxy may have understood

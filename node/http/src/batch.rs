@@ -7,14 +7,12 @@
 mod operation;
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::stream::{self, Stream};
+use futures_util::stream;
 use hyper::Request;
-use hyper::body::{Body as _, Frame, Incoming};
+use hyper::body::{Body as _, Incoming};
 use quoit_admin::{ChangeDone, KeyChange, Notation};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
 use quoit_gateway::{Need, Requester};
@@ -26,12 +24,12 @@ use tokio::time::Instant;
 pub(crate) use self::operation::check_reading;
 
 use self::operation::Operation;
-use crate::body::{check_headers, media_type};
+use crate::body::{check_headers, require_type};
 use crate::changes::problem_of;
 use crate::edit;
 use crate::lines::{Line, Lines};
 use crate::problem::{Kind, Problem, WriteOutcome};
-use crate::query::Query;
+use crate::query::{Query, with_levels};
 use crate::repetition::Repetition;
 use crate::representation::reading_json;
 use crate::response::{self, Response};
@@ -91,19 +89,14 @@ pub(crate) async fn admit(
     let query = Query::parse(request.uri().query(), &["r", "w", "timeout"])?;
     let (read, write) = (query.level("r")?, query.level("w")?);
     check_headers(request.headers())?;
-    check_type(request)?;
+    let detail = "a batch is JSON lines: send it as application/x-ndjson";
+    require_type(request.headers(), "application/x-ndjson", detail)?;
     let timeout = query.timeout()?;
     let preconditions = tag::Preconditions::of_headers(request.headers())?;
     let target = requester.readable_table(table, timeout).await?;
     crate::keys::require_values(&target.table)?;
     preconditions.check_untagged_write()?;
-    let mut table = target.table.with_timeout(timeout);
-    if let Some(level) = read {
-        table = table.with_read_level(level);
-    }
-    if let Some(level) = write {
-        table = table.with_write_level(level);
-    }
+    let table = with_levels(target.table.with_timeout(timeout), read, write);
     // Base64 makes a value a third longer. Escapes in text may make it longer still: such a value must go as base64.
     let value_bytes_max = target.limits.value_bytes_max as usize;
     let line_bytes_max = value_bytes_max / 2 * 3 + LINE_OVERHEAD_BYTES;
@@ -115,7 +108,7 @@ pub(crate) async fn admit(
 impl Admitted {
     /// Answers the batch, while its lines arrive.
     pub(crate) fn serve(self, requester: Requester, request: Request<Incoming>) -> Response {
-        response::json_lines(answers(Batch {
+        let batch = Batch {
             _reserved: self.reserved,
             lines: Lines::new(request.into_body(), self.line_bytes_max),
             table: Arc::new(self.table),
@@ -126,27 +119,11 @@ impl Admitted {
             deadline: Instant::now() + LIFETIME,
             problem: None,
             ended: false,
+        };
+        response::json_lines(stream::unfold(batch, |mut batch| async move {
+            Some((batch.next().await?, batch))
         }))
     }
-}
-
-/// Accepts only JSON lines. This also keeps out web pages of other sites, which cannot send this type: see `access`.
-fn check_type(request: &Request<Incoming>) -> Result<(), Problem> {
-    match media_type(request.headers()) {
-        Some(given) if given.eq_ignore_ascii_case("application/x-ndjson") => Ok(()),
-        _ => {
-            let detail = "a batch is JSON lines: send it as application/x-ndjson";
-            Err(Problem::new(Kind::UnsupportedMediaType, detail).closing())
-        }
-    }
-}
-
-/// The lines of the answer, in the order of the operations.
-fn answers(batch: Batch) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
-    stream::unfold(batch, |mut batch| async move {
-        let text = batch.next().await?;
-        Some((Ok(Frame::data(text.into())), batch))
-    })
 }
 
 impl Batch {
@@ -229,8 +206,7 @@ impl Batch {
                         None => problem,
                     }
                 }),
-                Line::TooLong => Err(Problem::new(Kind::TooLarge, "the line is too long")
-                    .with_outcome(WriteOutcome::NotDone)),
+                Line::TooLong => Err(Problem::not_done(Kind::TooLarge, "the line is too long")),
             };
             match done {
                 Ok(mut document) => {
@@ -298,7 +274,7 @@ async fn run(table: &Table, requester: &Requester, line: &[u8]) -> Result<Json, 
         }
         Operation::Delete { context: None, .. } if keeps_siblings => {
             let detail = "the table keeps siblings: give the context that a read of the key gave";
-            Err(Problem::new(Kind::ContextRequired, detail).with_outcome(WriteOutcome::NotDone))
+            Err(Problem::not_done(Kind::ContextRequired, detail))
         }
         Operation::Delete { key, context } => {
             Ok(written(&table.delete(key, &context.unwrap_or_default()).await?))

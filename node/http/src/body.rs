@@ -1,5 +1,6 @@
 //! The limits of request bodies, and the headers that describe a body.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use hyper::HeaderMap;
@@ -17,6 +18,19 @@ pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn media_type(headers: &HeaderMap) -> Option<&str> {
     let content_type = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     Some(content_type.split(';').next().unwrap_or_default().trim())
+}
+
+/// Accepts only one media type. `detail` says what to send. This also keeps out web pages of other sites, which cannot
+/// send JSON or JSON lines: see `access` in the gateway.
+pub(crate) fn require_type(
+    headers: &HeaderMap,
+    wanted: &str,
+    detail: impl Display,
+) -> Result<(), Problem> {
+    if media_type(headers).is_some_and(|given| given.eq_ignore_ascii_case(wanted)) {
+        return Ok(());
+    }
+    Err(Problem::new(Kind::UnsupportedMediaType, detail.to_string()).closing())
 }
 
 /// Refuses a body that is encoded, or a part of a value: it would be stored as if it were the value.

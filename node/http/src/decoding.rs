@@ -1,16 +1,15 @@
 //! Properties of the decoders of HTTP requests that must hold for any input. The fuzz targets check them: see
 //! `node/src/decoding.rs`.
 
-use bytes::BytesMut;
 use hyper::header::{
     ACCEPT, AUTHORIZATION, HOST, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH,
 };
 use hyper::{HeaderMap, Uri};
 
-use crate::lines::{Line, take_line};
+use crate::lines::{Line, split_in_pieces};
 use crate::query::Query;
 use crate::rights::bearer_token;
-use crate::route::{DataRoute, Route, decode};
+use crate::route::{DataRoute, Route, TableRoute, decode};
 use crate::tag::{CONTEXT, Preconditions, context_of_headers, context_text};
 use crate::{accept, batch, items};
 
@@ -61,25 +60,18 @@ pub fn requests(bytes: &[u8]) {
 fn check_path(path: &str) {
     let Ok(route) = Route::of(path) else { return };
     assert!(!route.methods().is_empty(), "every path can be asked for");
-    if let Route::Data(
-        DataRoute::Key { table, partition }
-        | DataRoute::Add { table, partition }
-        | DataRoute::Items { table, partition }
-        | DataRoute::Owners { table, partition },
-    ) = &route
-    {
-        let encode =
-            |bytes: &[u8]| bytes.iter().map(|byte| format!("%{byte:02x}")).collect::<String>();
-        let rest = match route {
-            Route::Data(DataRoute::Add { .. }) => "/add",
-            Route::Data(DataRoute::Items { .. }) => "/items",
-            Route::Data(DataRoute::Owners { .. }) => "/owners",
-            _ => "",
-        };
-        let (table, partition) = (encode(table.as_bytes()), encode(partition));
-        let again = Route::of(&format!("/v1/tables/{table}/keys/{partition}{rest}"));
-        assert!(again.is_ok_and(|again| again == route), "a key is its bytes, however written");
-    }
+    let Route::Data(DataRoute::Table(table, below)) = &route else { return };
+    let (partition, rest) = match below {
+        TableRoute::Key(partition) => (partition, ""),
+        TableRoute::Add(partition) => (partition, "/add"),
+        TableRoute::Items(partition) => (partition, "/items"),
+        TableRoute::Owners(partition) => (partition, "/owners"),
+        _ => return,
+    };
+    let encode = |bytes: &[u8]| bytes.iter().map(|byte| format!("%{byte:02x}")).collect::<String>();
+    let (table, partition) = (encode(table.as_bytes()), encode(partition));
+    let again = Route::of(&format!("/v1/tables/{table}/keys/{partition}{rest}"));
+    assert!(again.is_ok_and(|again| again == route), "a key is its bytes, however written");
 }
 
 fn check_query(text: Option<&str>) {
@@ -109,28 +101,12 @@ fn check_query(text: Option<&str>) {
 /// first input byte is the size of the pieces; the rest is the body.
 pub fn batches(bytes: &[u8]) {
     let Some((&size, text)) = bytes.split_first() else { return };
-    let whole = lines(text, text.len().max(1));
-    assert_eq!(lines(text, usize::from(size).max(1)), whole, "lines are the same in pieces");
+    let lines = |size| split_in_pieces(text, size, LINE_BYTES_MAX);
+    let whole = lines(text.len().max(1));
+    assert_eq!(lines(usize::from(size).max(1)), whole, "lines are the same in pieces");
     for line in whole {
         if let Line::Whole(line) = line {
             batch::check_reading(&line);
         }
     }
-}
-
-/// The lines of a body that arrives in pieces of `size` bytes.
-fn lines(text: &[u8], size: usize) -> Vec<Line> {
-    let (mut rest, mut searched, mut skipping) = (BytesMut::new(), 0, false);
-    let mut found = Vec::new();
-    for (at, piece) in text.chunks(size).enumerate() {
-        rest.extend_from_slice(piece);
-        let ended = (at + 1) * size >= text.len();
-        let mut next =
-            |rest: &mut _| take_line(rest, &mut searched, &mut skipping, ended, LINE_BYTES_MAX);
-        while let Some(line) = next(&mut rest) {
-            found.push(line);
-        }
-        assert!(rest.len() <= LINE_BYTES_MAX + 1, "more is held than a line may have");
-    }
-    found
 }

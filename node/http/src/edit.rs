@@ -9,7 +9,7 @@ use quoit_client::{ChangeId, ConditionError, EditError, Key, Table};
 use quoit_gateway::Requester;
 use serde_json::Value as Json;
 
-use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::problem::{Kind, Problem};
 use crate::query::Query;
 use crate::response::{self, Response};
 use crate::tag::Preconditions;
@@ -40,16 +40,12 @@ pub(crate) async fn serve(
 
 /// Checks the headers of a request whose JSON body has its conditions. `what` names the request.
 pub(crate) fn check_headers(headers: &HeaderMap, what: &str) -> Result<(), Problem> {
-    if !body::media_type(headers).is_some_and(|it| it.eq_ignore_ascii_case("application/json")) {
-        let detail = format!("{what} is JSON: send Content-Type: application/json");
-        return Err(Problem::new(Kind::UnsupportedMediaType, detail).closing());
-    }
+    let detail = format_args!("{what} is JSON: send Content-Type: application/json");
+    body::require_type(headers, "application/json", detail)?;
     if !Preconditions::of_headers(headers)?.is_empty() {
         let detail =
             format!("{what} has no If-Match and no If-None-Match: write a condition in its body");
-        return Err(Problem::new(Kind::CannotBeHad, detail)
-            .with_outcome(WriteOutcome::NotDone)
-            .closing());
+        return Err(Problem::not_done(Kind::CannotBeHad, detail).closing());
     }
     body::check_headers(headers)
 }
@@ -59,7 +55,7 @@ pub(crate) fn read(json: &[u8]) -> Result<WrittenEdit, Problem> {
     let edit = WrittenEdit::read(json).map_err(|error| error.prefixed("the edit is not valid"))?;
     if edit.action == WrittenAction::Keep {
         let detail = "give exactly one of update, put and delete";
-        return Err(Problem::new(Kind::CannotBeHad, detail).with_outcome(WriteOutcome::NotDone));
+        return Err(Problem::not_done(Kind::CannotBeHad, detail));
     }
     Ok(edit)
 }
@@ -86,7 +82,7 @@ pub(crate) async fn make(
 
 fn problem_of(error: EditError, returns_old: bool) -> Problem {
     let decided = |kind| {
-        let mut problem = Problem::new(kind, error.to_string()).with_outcome(WriteOutcome::NotDone);
+        let mut problem = Problem::not_done(kind, error.to_string());
         problem.is_searched = true;
         problem
     };
@@ -102,8 +98,7 @@ fn problem_of(error: EditError, returns_old: bool) -> Problem {
             changes::problem_of(ConditionError::Unknown { id: *id, error: error.clone() })
         }
         EditError::Write(error) => changes::problem_of(ConditionError::Write(error.clone())),
-        _ => Problem::new(Kind::UnknownOutcome, error.to_string())
-            .with_outcome(WriteOutcome::Unknown),
+        _ => Problem::unknown(error.to_string()),
     }
 }
 

@@ -62,7 +62,7 @@ impl From<Refusal> for Problem {
 
 impl From<Unfit> for Problem {
     fn from(error: Unfit) -> Self {
-        Self::new(Kind::Unfit, error.to_string()).with_outcome(WriteOutcome::NotDone)
+        Self::not_done(Kind::Unfit, error.to_string())
     }
 }
 
@@ -72,7 +72,7 @@ impl From<Unreadable> for Problem {
             Unreadable::Malformed(_) => Kind::Invalid,
             Unreadable::Inconsistent(_) => Kind::CannotBeHad,
         };
-        Self::new(kind, error.to_string()).with_outcome(WriteOutcome::NotDone)
+        Self::not_done(kind, error.to_string())
     }
 }
 
@@ -112,9 +112,7 @@ impl From<ConditionError> for Problem {
     fn from(error: ConditionError) -> Self {
         let text = with_sources(&error);
         match error {
-            ConditionError::NotPromised { .. } => {
-                Self::new(Kind::CannotBeHad, text).with_outcome(WriteOutcome::NotDone)
-            }
+            ConditionError::NotPromised { .. } => Self::not_done(Kind::CannotBeHad, text),
             ConditionError::NotMet(reading) => {
                 tag::precondition_failed(&reading).with_outcome(WriteOutcome::NotDone)
             }
@@ -126,14 +124,12 @@ impl From<ConditionError> for Problem {
                     "it is unknown whether the change is done; to find out and to do it once at most, repeat it with \
                      its change_id, in the header Quoit-Repeats or, in a batch, in the field repeats ({reason})"
                 );
-                Self::new(Kind::UnknownOutcome, detail)
-                    .with_outcome(WriteOutcome::Unknown)
+                Self::unknown(detail)
                     .with_replicas(error.acknowledged(), error.required())
                     .with_change_id(id)
             }
             // The value is written, but possibly beside those of other clients.
-            _ => Self::new(Kind::UnknownOutcome, format!("{text}; read the key"))
-                .with_outcome(WriteOutcome::Unknown),
+            _ => Self::unknown(format!("{text}; read the key")),
         }
     }
 }

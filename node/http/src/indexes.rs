@@ -8,17 +8,16 @@ use hyper::{Method, Request, StatusCode};
 use quoit_admin::{WrittenIndex, index_json};
 use quoit_client::index::IndexError;
 use quoit_client::tracking::{IndexProjection, TrackingChange, TrackingError};
-use quoit_client::{Client, ClusterRecord, TableChangeError};
-use quoit_gateway::{Need, Requester, TableDefinition};
+use quoit_client::{Client, ClusterRecord};
+use quoit_gateway::{Need, Requester};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tokio::time::Instant;
 
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
+use crate::tables;
 use crate::tag::Preconditions;
-use crate::{body, tables};
 
 /// What follows `/v1/tables/{table}/indexes` in a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,7 +64,7 @@ pub(crate) async fn serve(
 }
 
 async fn show(requester: &Requester, table: &str, name: Option<&str>) -> Result<Response, Problem> {
-    let client = requester.client(Need::Read(table), Instant::now() + TIMEOUT).await?;
+    let client = requester.client(Need::Read(table), TIMEOUT).await?;
     let record = client.refresh_record().await?;
     let unknown =
         || Problem::new(Kind::UnknownTable, format!("the cluster has no table {table:?}"));
@@ -83,19 +82,16 @@ async fn create(
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    body::check_headers(request.headers())?;
-    tables::check_json(&request)?;
-    let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = requester.client(Need::Change(table), Instant::now() + TIMEOUT).await?;
-    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
-    let written = written_index(&held.bytes).map_err(|reason| not_done(Kind::Invalid, reason))?;
+    let (client, preconditions, held) = tables::receive_change(requester, table, request).await?;
+    let written =
+        written_index(&held.bytes).map_err(|reason| Problem::not_done(Kind::Invalid, reason))?;
     let record = client.refresh_record().await?;
-    let known = find_table(&record, table)?;
+    let known = tables::find_table(&record, table)?;
     let definition = written.definition(name, known)?;
     let existing = known.index(name);
     check_exists(&preconditions, existing.is_some())?;
     if existing.is_some_and(|index| index.definition != definition) {
-        return Err(not_done(
+        return Err(Problem::not_done(
             Kind::IndexDiffers,
             TrackingError::IndexExists(name.to_owned()).to_string(),
         ));
@@ -103,7 +99,7 @@ async fn create(
     let changed = change(&client, table, TrackingChange::CreateIndex(definition)).await?;
     let Some(index) = changed.table(table).and_then(|table| table.index(name)) else {
         let detail = "the index was created, but another client has dropped it since";
-        return Err(Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown));
+        return Err(Problem::unknown(detail));
     };
     let status = if existing.is_some() { StatusCode::OK } else { StatusCode::CREATED };
     Ok(response::json(status, &index_json(index)))
@@ -116,9 +112,9 @@ async fn drop_index(
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = requester.client(Need::Change(table), Instant::now() + TIMEOUT).await?;
+    let client = requester.client(Need::Change(table), TIMEOUT).await?;
     let record = client.refresh_record().await?;
-    if find_table(&record, table)?.index(&name).is_none() {
+    if tables::find_table(&record, table)?.index(&name).is_none() {
         return Err(unknown_index(&name).with_outcome(WriteOutcome::NotDone));
     }
     check_exists(&preconditions, true)?;
@@ -134,20 +130,13 @@ async fn change(
     client.change_tracking(table, [change]).await.map_err(|error| tables::refusal(error, false))
 }
 
-fn find_table<'a>(
-    record: &'a ClusterRecord,
-    name: &str,
-) -> Result<&'a TableDefinition, TableChangeError> {
-    record.table(name).ok_or_else(|| TableChangeError::UnknownTable { table: name.to_owned() })
-}
-
 /// Checks `If-Match` and `If-None-Match`. Indexes have no entity tags, so only `*` matches one.
 fn check_exists(preconditions: &Preconditions, exists: bool) -> Result<(), Problem> {
     let detail =
         if exists { "the index exists, and has no entity tag" } else { "there is no such index" };
     preconditions
         .check_untagged(exists)
-        .map_err(|_| not_done(Kind::PreconditionFailed, detail.to_owned()))
+        .map_err(|_| Problem::not_done(Kind::PreconditionFailed, detail))
 }
 
 /// Reads a definition. The error is the reason for the client.
@@ -178,10 +167,6 @@ fn unknown_index(name: &str) -> Problem {
         Kind::UnknownIndex,
         TrackingError::UnknownIndex(name.chars().take(80).collect()).to_string(),
     )
-}
-
-fn not_done(kind: Kind, detail: String) -> Problem {
-    Problem::new(kind, detail).with_outcome(WriteOutcome::NotDone)
 }
 
 impl From<IndexError> for Problem {

@@ -4,42 +4,35 @@
 //! the last line has a cursor with which another request continues. If a read fails midway, the last line also has
 //! the problem.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
 use hyper::Request;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use quoit_admin::Notation;
-use quoit_client::{Item, ScanRange, Table};
+use quoit_client::{Pages, ScanRange};
 use quoit_gateway::Requester;
-use serde_json::json;
 use tokio::time::Instant;
 
 use crate::accept;
+use crate::paging::{self, LIFETIME, Paging};
 use crate::problem::{Kind, Problem};
-use crate::query::{Query, contradiction};
+use crate::query::{Query, contradiction, with_levels};
 use crate::representation::item_json;
-use crate::response::{self, Response};
-
-/// Maximum duration of an answer. After that it ends with a cursor.
-const LIFETIME: Duration = Duration::from_secs(60);
+use crate::response::Response;
 
 /// A scan in progress.
 struct Scan {
-    table: Table,
-    partition: Bytes,
-    /// Least sort key that has not been read. It rises in an ascending scan.
-    from: Bytes,
-    /// End of the sort keys that have not been read, exclusive. It falls in a descending scan.
-    to: Option<Bytes>,
+    pages: Pages,
+    notation: Notation,
     is_descending: bool,
+    /// The sort key of the last item that was read.
+    last: Bytes,
     /// Number of items that may still be sent.
     left: u64,
     until: Instant,
+    /// Whether a read has shown that the range has no more items.
+    is_done: bool,
 }
 
 /// Answers with the items of a partition key.
@@ -54,7 +47,7 @@ pub(crate) async fn serve(
     accept::check_json_lines(request.headers())?;
     let timeout = query.timeout()?;
     let level = query.level("r")?;
-    let limit = query.limit()?;
+    let left = query.limit()?;
     let is_descending = query.is_descending()?;
     let cursor = cursor(&query, if is_descending { "to" } else { "from" })?;
     let target = requester.readable_table(table, timeout).await?;
@@ -71,15 +64,14 @@ pub(crate) async fn serve(
         return Err(Problem::new(Kind::CannotBeHad, "the range ends before it begins"));
     }
     target.check_key_length(partition.len() + from.len().max(to.as_ref().map_or(0, Bytes::len)))?;
-    let mut table = target.table_until_deadline();
-    if let Some(level) = level {
-        table = table.with_read_level(level);
-    }
+    let table = with_levels(target.table_until_deadline(), level, None);
+    let pages = table.scan(partition, ScanRange { from, to, limit: Some(left) });
+    let pages = if is_descending { pages.descending() } else { pages };
     let until = Instant::now() + LIFETIME;
-    let mut scan = Scan { table, partition, from, to, is_descending, left: limit, until };
-    // Read the first page before the answer begins, so that an error still determines the status.
-    let first = scan.next().await?;
-    Ok(response::json_lines(lines(scan, first)))
+    let mut scan =
+        Scan { pages, notation, is_descending, last: Bytes::new(), left, until, is_done: false };
+    let first = scan.next().await?.unwrap_or_default();
+    Ok(paging::answer(scan, first))
 }
 
 /// The stored bound at which the scan continues, if a cursor takes the place of the parameter `name`.
@@ -91,34 +83,32 @@ fn cursor(query: &Query, name: &str) -> Result<Option<Bytes>, Problem> {
     }
 }
 
-impl Scan {
-    /// Reads the next page; empty at the end. After an error, the same page can be read again.
-    async fn next(&mut self) -> Result<Vec<Item>, Problem> {
-        let range =
-            ScanRange { from: self.from.clone(), to: self.to.clone(), limit: Some(self.left) };
-        let pages = self.table.scan(self.partition.clone(), range);
-        let mut pages = if self.is_descending { pages.descending() } else { pages };
-        let items = pages.next().await?.unwrap_or_default();
+impl Paging for Scan {
+    async fn next(&mut self) -> Result<Option<String>, Problem> {
+        if self.left == 0 || Instant::now() >= self.until {
+            // There may be no more items, but only another read would tell.
+            return Ok(None);
+        }
+        let Some(items) = self.pages.next().await? else {
+            self.is_done = true;
+            return Ok(None);
+        };
         self.left = self.left.saturating_sub(items.len() as u64);
-        match items.last() {
-            Some(last) if self.is_descending => self.to = Some(last.key.sort.clone()),
-            Some(last) => self.from = just_after(&last.key.sort),
-            None => {}
+        let mut text = String::new();
+        for item in items {
+            text.push_str(&item_json(&item, &self.notation).to_string());
+            text.push('\n');
+            self.last = item.key.sort;
         }
-        Ok(items)
+        Ok(Some(text))
     }
 
-    /// The cursor after the items that were read, which are at least one.
     fn cursor(&self) -> String {
-        match &self.to {
-            Some(to) if self.is_descending => cursor_of(to),
-            _ => cursor_of(&self.from),
-        }
+        if self.is_descending { cursor_of(&self.last) } else { cursor_of(&just_after(&self.last)) }
     }
 
-    /// Whether the answer must end here, although there may be more.
-    fn is_over(&self) -> bool {
-        self.left == 0 || Instant::now() >= self.until
+    fn needs_cursor(&self) -> bool {
+        !self.is_done
     }
 }
 
@@ -135,37 +125,7 @@ pub(crate) fn from_cursor(cursor: &[u8]) -> Result<Bytes, Problem> {
         .map_err(|_| Problem::invalid("the cursor is not valid: use one that a scan has returned"))
 }
 
-/// The smallest sort key that is greater than `sort`.
-fn just_after(sort: &[u8]) -> Bytes {
-    [sort, &[0]].concat().into()
-}
-
-/// The lines of an answer whose first page has been read already.
-fn lines(scan: Scan, first: Vec<Item>) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
-    stream::unfold(Some((scan, first)), |page| async move {
-        let (mut scan, items) = page.filter(|(_, items)| !items.is_empty())?;
-        let (mut text, notation) = (String::new(), Notation::of(scan.table.definition()));
-        for item in &items {
-            text.push_str(&item_json(item, &notation).to_string());
-            text.push('\n');
-        }
-        let mut next = None;
-        let mut last = None;
-        if scan.is_over() {
-            // There may be no more items, but only another read would tell.
-            last = Some(json!({ "cursor": scan.cursor() }));
-        } else {
-            match scan.next().await {
-                Ok(items) => next = Some((scan, items)),
-                Err(problem) => {
-                    let problem = problem.document();
-                    last = Some(json!({ "cursor": scan.cursor(), "problem": problem }));
-                }
-            }
-        }
-        if let Some(last) = last {
-            text.push_str(&format!("{last}\n"));
-        }
-        Some((Ok(Frame::data(text.into())), next))
-    })
+/// The smallest key that is greater than `key`.
+pub(crate) fn just_after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{EXPECT, HeaderName};
-use hyper::{HeaderMap, Method, Request, StatusCode};
+use hyper::{HeaderMap, Request, StatusCode};
 use quoit_admin::Notation;
 use quoit_client::TableKind;
 use quoit_client::{ChangeId, ConflictPolicy, Context, Key, KeyAction, Reading, Written};
@@ -13,8 +13,8 @@ use quoit_gateway::{Requester, Target};
 
 use crate::body;
 use crate::changes::{self, Changed, ExactConditions};
-use crate::problem::{Kind, Problem, WriteOutcome};
-use crate::query::Query;
+use crate::problem::{Kind, Problem};
+use crate::query::{Query, with_levels};
 use crate::representation::{self, Form};
 use crate::response::{self, Response};
 use crate::tag::{self, Preconditions, Tag, Unmet, context_of_headers, put_context, put_tag};
@@ -25,21 +25,7 @@ const EXISTENCE_CHECK_SHARE: u32 = 4;
 /// Header with the number of replicas that have acknowledged a write.
 const ACKNOWLEDGED: HeaderName = HeaderName::from_static("quoit-acknowledged");
 
-/// Answers a request for one key.
-pub(crate) async fn serve(
-    requester: &Requester,
-    table: &str,
-    partition: Bytes,
-    request: Request<Incoming>,
-) -> Result<Response, Problem> {
-    match *request.method() {
-        Method::PUT => put(requester, table, partition, request).await,
-        Method::DELETE => delete(requester, table, partition, request).await,
-        _ => get(requester, table, partition, request).await,
-    }
-}
-
-async fn get(
+pub(crate) async fn get(
     requester: &Requester,
     table: &str,
     partition: Bytes,
@@ -54,10 +40,8 @@ async fn get(
     let reading = target.read(&key, level).await?;
     // Preconditions count only if the request would succeed without them (RFC 9110, section 13.2.1).
     let Some(tag) = Tag::of(&reading) else { return Err(absent(&reading)) };
-    let form = Form::choose(request.headers(), &reading).map_err(|problem| {
-        let context = tag::context_header(&reading.context);
-        context.into_iter().fold(problem, |problem, (name, value)| problem.with_header(name, value))
-    })?;
+    let form = Form::choose(request.headers(), &reading)
+        .map_err(|problem| problem.with_context(&reading.context))?;
     match preconditions.check(Some(&tag)) {
         Err(Unmet::Match) => Err(tag::precondition_failed(&reading)),
         Err(Unmet::NoneMatch) if tag::is_cached(request.headers(), &tag, form.letter()) => {
@@ -71,7 +55,7 @@ async fn get(
     }
 }
 
-async fn put(
+pub(crate) async fn put(
     requester: &Requester,
     table: &str,
     partition: Bytes,
@@ -111,12 +95,9 @@ async fn put(
         None => is_absent(&target, &key, timeout / EXISTENCE_CHECK_SHARE).await,
     };
     let context = context.unwrap_or_default();
-    let mut table = target.table_until_deadline();
+    let mut table = with_levels(target.table_until_deadline(), None, level);
     if let Some(ttl) = ttl {
         table = table.with_ttl(ttl);
-    }
-    if let Some(level) = level {
-        table = table.with_write_level(level);
     }
     let written = table.put(key, value, &context).await?;
     let mut response = acknowledged(status_of_put(is_new), &written);
@@ -139,7 +120,7 @@ async fn is_absent(target: &Target, key: &Key, timeout: Duration) -> bool {
     matches!(reading, Ok(Ok(reading)) if reading.is_absent())
 }
 
-async fn delete(
+pub(crate) async fn delete(
     requester: &Requester,
     table: &str,
     partition: Bytes,
@@ -160,12 +141,9 @@ async fn delete(
     if keeps_siblings && context.is_none() {
         let detail = "the table keeps siblings, and a delete without a context deletes none of them: read \
                       the key and send its Quoit-Context or If-Match, or If-Match: * for all that is there";
-        return Err(Problem::new(Kind::ContextRequired, detail).with_outcome(WriteOutcome::NotDone));
+        return Err(Problem::not_done(Kind::ContextRequired, detail));
     }
-    let mut table = target.table_until_deadline();
-    if let Some(level) = level {
-        table = table.with_write_level(level);
-    }
+    let table = with_levels(target.table_until_deadline(), None, level);
     let written = table.delete(key, &context.unwrap_or_default()).await?;
     Ok(acknowledged(StatusCode::NO_CONTENT, &written))
 }
@@ -199,10 +177,8 @@ pub(crate) fn key(partition: Bytes, query: &Query, target: &Target) -> Result<Ke
 /// The problem of a key without a value. If the key was deleted or has expired, the problem has the context of that,
 /// for the next write.
 fn absent(reading: &Reading) -> Problem {
-    let problem =
-        Problem::new(Kind::Absent, "the key has no value, or it was deleted or has expired");
-    let context = tag::context_header(&reading.context);
-    context.into_iter().fold(problem, |problem, (name, value)| problem.with_header(name, value))
+    Problem::new(Kind::Absent, "the key has no value, or it was deleted or has expired")
+        .with_context(&reading.context)
 }
 
 /// The conditions of a write: its preconditions, and the context of the values that it replaces.

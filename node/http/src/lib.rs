@@ -50,6 +50,7 @@ mod listing;
 mod objects;
 mod owners;
 mod page;
+mod paging;
 mod partition;
 mod problem;
 mod query;

@@ -1,6 +1,8 @@
 //! Splits a request body into lines while it arrives. Each line has a maximum length; a longer one is skipped, and
 //! the lines after it are still read.
 
+use std::iter;
+
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -12,6 +14,12 @@ use crate::problem::Problem;
 /// The lines of a body.
 pub(crate) struct Lines {
     body: Incoming,
+    buffer: Buffer,
+}
+
+/// The part of a body that has arrived.
+#[derive(Default)]
+struct Buffer {
     /// The bytes that have arrived and are not returned yet.
     rest: BytesMut,
     /// Length of the beginning of `rest` that is known to contain no end of a line.
@@ -34,51 +42,49 @@ pub(crate) enum Line {
 
 impl Lines {
     pub(crate) fn new(body: Incoming, line_bytes_max: usize) -> Self {
-        let rest = BytesMut::new();
-        Self { body, rest, searched: 0, line_bytes_max, skipping: false, ended: false }
+        Self { body, buffer: Buffer { line_bytes_max, ..Buffer::default() } }
     }
 
     /// Returns the next line, or `None` at the end of the body. Keeps its place if the returned future is dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Line>, Problem> {
         loop {
-            if let Some(line) = self.take() {
+            if let Some(line) = take_line(&mut self.buffer) {
                 return Ok(Some(line));
             }
-            if self.ended {
+            if self.buffer.ended {
                 return Ok(None);
             }
             let frame = tokio::time::timeout(PART_TIMEOUT, self.body.frame()).await;
             match frame.map_err(|_| Refusal::BodyTooSlow)? {
                 Some(frame) => {
                     if let Ok(data) = frame.map_err(Refusal::BodyBroken)?.into_data() {
-                        self.rest.extend_from_slice(&data);
+                        self.buffer.rest.extend_from_slice(&data);
                     }
                 }
-                None => self.ended = true,
+                None => self.buffer.ended = true,
             }
         }
     }
-
-    /// A line from the bytes that have arrived.
-    fn take(&mut self) -> Option<Line> {
-        take_line(
-            &mut self.rest,
-            &mut self.searched,
-            &mut self.skipping,
-            self.ended,
-            self.line_bytes_max,
-        )
-    }
 }
 
-/// Takes the next line from `rest`; `None` if more bytes are needed. See [`Lines`] for the parameters.
-pub(crate) fn take_line(
-    rest: &mut BytesMut,
-    searched: &mut usize,
-    skipping: &mut bool,
-    ended: bool,
-    line_bytes_max: usize,
-) -> Option<Line> {
+/// The lines of a body that arrives in pieces of `size` bytes, for tests and for [`crate::decoding`].
+pub(crate) fn split_in_pieces(text: &[u8], size: usize, line_bytes_max: usize) -> Vec<Line> {
+    let mut buffer = Buffer { line_bytes_max, ..Buffer::default() };
+    let mut found = Vec::new();
+    for piece in text.chunks(size) {
+        buffer.rest.extend_from_slice(piece);
+        found.extend(iter::from_fn(|| take_line(&mut buffer)));
+        assert!(buffer.rest.len() <= line_bytes_max + 1, "more is held than a line may have");
+    }
+    buffer.ended = true;
+    found.extend(iter::from_fn(|| take_line(&mut buffer)));
+    found
+}
+
+/// Takes the next line; `None` if more bytes are needed.
+fn take_line(buffer: &mut Buffer) -> Option<Line> {
+    let Buffer { line_bytes_max, ended, .. } = *buffer;
+    let Buffer { rest, searched, skipping, .. } = buffer;
     loop {
         let end = rest[*searched..].iter().position(|byte| *byte == b'\n');
         let end = end.map(|at| *searched + at);
@@ -130,18 +136,7 @@ mod tests {
 
     /// The lines of a text that comes in pieces of `size`, where a line has at most 4 bytes.
     fn lines(text: &str, size: usize) -> Vec<Line> {
-        let (mut rest, mut searched, mut skipping) = (BytesMut::new(), 0, false);
-        let mut found = Vec::new();
-        let pieces: Vec<_> = text.as_bytes().chunks(size).collect();
-        for index in 0..=pieces.len() {
-            let ended = index == pieces.len();
-            rest.extend_from_slice(pieces.get(index).copied().unwrap_or_default());
-            while let Some(line) = take_line(&mut rest, &mut searched, &mut skipping, ended, 4) {
-                found.push(line);
-            }
-            assert!(rest.len() <= 5, "more is held than a line may have");
-        }
-        found
+        split_in_pieces(text.as_bytes(), size, 4)
     }
 
     #[test]

@@ -4,30 +4,24 @@
 //! the last line has a cursor with which another request continues. The cursor has no line of its own, because programs
 //! expect a key in each. If a read fails midway, the last line has the problem and the cursor.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
 use hyper::Request;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use quoit_admin::Notation;
 use quoit_client::TableKind;
 use quoit_client::{Key, Pages, ScanRange};
 use quoit_gateway::Requester;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::accept;
-use crate::items::from_cursor;
+use crate::items::{from_cursor, just_after};
+use crate::paging::{self, LIFETIME, Paging};
 use crate::problem::{Kind, Problem};
-use crate::query::Query;
-use crate::response::{self, Response};
-
-/// Maximum duration of an answer. After that it ends with a problem.
-const LIFETIME: Duration = Duration::from_secs(60);
+use crate::query::{Query, with_levels};
+use crate::response::Response;
 
 /// A listing in progress.
 struct Listing {
@@ -59,13 +53,10 @@ pub(crate) async fn serve(
     let last = cursor.map(|cursor| key_of(&cursor)).transpose()?;
     let target = requester.readable_table(table, timeout).await?;
     target.check_key_length(last.as_ref().map_or(0, |key| key.partition.len() + key.sort.len()))?;
-    let mut table = target.table_until_deadline();
+    let table = with_levels(target.table_until_deadline(), level, None);
     // The keys of a bucket are the names of its objects.
     if table.definition().facts().is_bookkeeping {
         crate::keys::require_values(&table)?;
-    }
-    if let Some(level) = level {
-        table = table.with_read_level(level);
     }
     let until = Instant::now() + LIFETIME;
     let mut listing = Listing {
@@ -79,14 +70,13 @@ pub(crate) async fn serve(
         until,
         last,
     };
-    // Read the first page before the answer begins, so that an error still determines the status.
     let first = listing.next().await?.unwrap_or_default();
-    Ok(response::json_lines(lines(listing, first)))
+    Ok(paging::answer(listing, first))
 }
 
 /// The keys of an ordered table that begin with a prefix, and follow the key `last`.
 fn range_of(prefix: &Bytes, last: Option<&Key>, limit: u64) -> ScanRange {
-    let after = last.map(|key| Bytes::from([&key.partition[..], &[0]].concat()));
+    let after = last.map(|key| just_after(&key.partition));
     let to = prefix
         .iter()
         .rposition(|byte| *byte < u8::MAX)
@@ -94,7 +84,7 @@ fn range_of(prefix: &Bytes, last: Option<&Key>, limit: u64) -> ScanRange {
     ScanRange { from: after.unwrap_or_default().max(prefix.clone()), to, limit: Some(limit) }
 }
 
-impl Listing {
+impl Paging for Listing {
     /// Reads the next page, and returns a line for each key that is wanted: perhaps none. `None` at the end.
     async fn next(&mut self) -> Result<Option<String>, Problem> {
         if self.left == 0 {
@@ -122,26 +112,15 @@ impl Listing {
         }
         Ok(Some(text))
     }
-}
 
-/// The lines of an answer whose first page has been read already.
-fn lines(listing: Listing, first: String) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
-    stream::unfold(Some((listing, first)), |state| async move {
-        let (mut listing, mut text) = state?;
-        // A page without any wanted key is not sent.
-        while text.is_empty() {
-            text = match listing.next().await {
-                Ok(page) => page?,
-                Err(problem) => {
-                    let cursor = listing.last.as_ref().map(cursor_of).unwrap_or_default();
-                    let last = json!({ "cursor": cursor, "problem": problem.document() });
-                    let last = format!("{last}\n");
-                    return Some((Ok(Frame::data(last.into())), None));
-                }
-            };
-        }
-        Some((Ok(Frame::data(text.into())), Some((listing, String::new()))))
-    })
+    fn cursor(&self) -> String {
+        self.last.as_ref().map(cursor_of).unwrap_or_default()
+    }
+
+    /// The line of the last key has the cursor.
+    fn needs_cursor(&self) -> bool {
+        false
+    }
 }
 
 /// The cursor of a listing that continues after a key: the length of its sort key, its sort key and its partition key.

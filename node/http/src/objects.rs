@@ -7,10 +7,9 @@ use hyper::header::{
 use hyper::{HeaderMap, Method, Request, StatusCode};
 use quoit_client::objects::{Bucket, KEY_BYTES_MAX, ObjectError, Writer};
 use quoit_gateway::objects::{
-    Verdict, Wanted, attributes_of, body_of, condition_of, content_range, fetched_bytes,
-    headers_of, next_bytes,
+    Verdict, Wanted, attributes_of, condition_of, content_range, download, headers_of, next_bytes,
 };
-use quoit_gateway::{Gateway, Refusal, Requester, holding};
+use quoit_gateway::{Gateway, Refusal, Requester};
 
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::{Query, TIMEOUT};
@@ -118,11 +117,8 @@ async fn get(
     if status != StatusCode::NOT_MODIFIED {
         headers.insert(CONTENT_LENGTH, length.into());
         if has_body {
-            let memory =
-                requester.transfers().reserve(Some(fetched_bytes(&range, info.size))).await?;
-            *response.body_mut() =
-                body_of(bucket.read(&object, range.clone()).await?, length).await?;
-            response = holding(response, memory);
+            response = download::<Problem>(requester, bucket, &object, range.clone()).await?;
+            *response.status_mut() = status;
         }
     }
     *response.headers_mut() = headers;

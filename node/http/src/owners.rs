@@ -8,7 +8,6 @@ use quoit_admin::{datacenters_json, holder_json, put_bytes};
 use quoit_client::ClusterRecord;
 use quoit_gateway::{Need, Requester, TableDefinition};
 use serde_json::{Map, Value};
-use tokio::time::Instant;
 
 use crate::keys;
 use crate::problem::Problem;
@@ -26,7 +25,7 @@ pub(crate) async fn serve(
     let target = requester.readable_table(table, TIMEOUT).await?;
     let stored = keys::notation(&target).stored_partition(partition.clone())?;
     target.check_key_length(stored.len())?;
-    let record = requester.client(Need::Read(table), Instant::now() + TIMEOUT).await?.record();
+    let record = requester.client(Need::Read(table), TIMEOUT).await?.record();
     let owners = owners_json(&record, target.table.definition(), &partition, &stored);
     Ok(response::json(StatusCode::OK, &owners))
 }

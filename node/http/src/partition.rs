@@ -7,8 +7,8 @@ use quoit_gateway::Requester;
 use serde_json::json;
 
 use crate::keys;
-use crate::problem::{Kind, Problem, WriteOutcome};
-use crate::query::{Query, TIMEOUT_MAX};
+use crate::problem::{Problem, WriteOutcome};
+use crate::query::{Query, TIMEOUT_MAX, with_levels};
 use crate::response::{self, Response};
 use crate::tag::Preconditions;
 
@@ -26,13 +26,7 @@ pub(crate) async fn delete(
     let partition = keys::notation(&target).stored_partition(partition)?;
     target.check_key_length(partition.len())?;
     preconditions.check_untagged_write()?;
-    let mut table = target.table.with_timeout(timeout);
-    if let Some(level) = read {
-        table = table.with_read_level(level);
-    }
-    if let Some(level) = write {
-        table = table.with_write_level(level);
-    }
+    let table = with_levels(target.table.with_timeout(timeout), read, write);
     let partly = |problem: Problem| problem.with_outcome(WriteOutcome::Unknown);
     match tokio::time::timeout(TIMEOUT_MAX, table.delete_partition(partition)).await {
         Ok(Ok(deleted)) => Ok(response::json(StatusCode::OK, &json!({ "deleted": deleted }))),
@@ -40,7 +34,7 @@ pub(crate) async fn delete(
         Ok(Err(failure)) => Err(partly(failure.error.into())),
         Err(_) => {
             let detail = "not all items were deleted in time: send the request again to continue";
-            Err(partly(Problem::new(Kind::UnknownOutcome, detail)))
+            Err(Problem::unknown(detail))
         }
     }
 }

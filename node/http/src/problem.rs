@@ -3,10 +3,12 @@
 
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use quoit_client::Context;
 use serde::Serialize;
 use serde_json::Value as Json;
 
 use crate::response::{self, Response};
+use crate::tag::context_header;
 
 const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 /// The authentication scheme that `WWW-Authenticate` names.
@@ -191,42 +193,40 @@ pub(crate) enum WriteOutcome {
     Unknown,
 }
 
-/// An error answer that is being built.
-#[derive(Debug, Clone, PartialEq)]
+/// An error answer that is being built. Send it as its [`Document`].
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Problem {
+    #[serde(skip)]
     pub(crate) kind: Kind,
     /// Whether a node has searched the key for the change, so that the outcome holds for its earlier attempts too.
+    #[serde(skip)]
     pub(crate) is_searched: bool,
     detail: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<WriteOutcome>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     answered: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     required: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     change_id: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     old: Option<Box<Json>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     reasons: Option<Box<Json>>,
+    #[serde(skip)]
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 /// The problem document, as JSON.
 #[derive(Debug, Serialize)]
-pub(crate) struct Document {
+pub(crate) struct Document<'a> {
     #[serde(rename = "type")]
     kind: String,
     title: &'static str,
     status: u16,
-    detail: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outcome: Option<WriteOutcome>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    answered: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    required: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    change_id: Option<Box<str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    old: Option<Box<Json>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reasons: Option<Box<Json>>,
+    #[serde(flatten)]
+    problem: &'a Problem,
 }
 
 impl Problem {
@@ -249,6 +249,16 @@ impl Problem {
     /// A problem of the kind [`Kind::Invalid`].
     pub(crate) fn invalid(detail: impl Into<String>) -> Self {
         Self::new(Kind::Invalid, detail)
+    }
+
+    /// The problem of a write that is certainly not done.
+    pub(crate) fn not_done(kind: Kind, detail: impl Into<String>) -> Self {
+        Self::new(kind, detail).with_outcome(WriteOutcome::NotDone)
+    }
+
+    /// The problem of a write that may be done.
+    pub(crate) fn unknown(detail: impl Into<String>) -> Self {
+        Self::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown)
     }
 
     /// Adds whether the write may have been done.
@@ -310,6 +320,12 @@ impl Problem {
         self
     }
 
+    /// Adds the header with the context of a key, unless the context is empty.
+    pub(crate) fn with_context(mut self, context: &Context) -> Self {
+        self.headers.extend(context_header(context));
+        self
+    }
+
     /// Closes the connection after the answer. Needed wherever the request body may not have been read to its end.
     pub(crate) fn closing(self) -> Self {
         self.with_header(CONNECTION, HeaderValue::from_static("close"))
@@ -320,20 +336,10 @@ impl Problem {
     }
 
     /// The JSON document, also for a line of a longer answer.
-    pub(crate) fn document(&self) -> Document {
+    pub(crate) fn document(&self) -> Document<'_> {
         let (status, name, title) = self.kind.parts();
-        Document {
-            kind: format!("urn:quoit:problem:{name}"),
-            title,
-            status: status.as_u16(),
-            detail: self.detail.clone(),
-            outcome: self.outcome,
-            answered: self.answered,
-            required: self.required,
-            change_id: self.change_id.clone(),
-            old: self.old.clone(),
-            reasons: self.reasons.clone(),
-        }
+        let kind = format!("urn:quoit:problem:{name}");
+        Document { kind, title, status: status.as_u16(), problem: self }
     }
 
     /// The problem as the answer to a request.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_admin::fields::{TTL_MAX, seconds};
-use quoit_client::Level;
+use quoit_client::{Level, Table};
 
 use crate::problem::{Kind, Problem};
 use crate::route::decode;
@@ -136,6 +136,12 @@ impl Query {
             _ => Err(Problem::invalid(format!("the parameter {name} is too long, or not text"))),
         }
     }
+}
+
+/// The table with the levels that a request names for its reads and for its writes.
+pub(crate) fn with_levels(table: Table, read: Option<Level>, write: Option<Level>) -> Table {
+    let table = read.into_iter().fold(table, Table::with_read_level);
+    write.into_iter().fold(table, Table::with_write_level)
 }
 
 /// The problem of two parameters that exclude each other.

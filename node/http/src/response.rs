@@ -1,14 +1,11 @@
 //! Builds answers: their bodies, and the media types that several routes use.
 
-use std::convert::Infallible;
-
 use bytes::Bytes;
 use futures_util::stream::Stream;
-use http_body_util::{BodyExt, Full, StreamBody};
+use http_body_util::{BodyExt, Full};
 use hyper::StatusCode;
-use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use quoit_gateway::Body;
+use quoit_gateway::{Body, streamed};
 use serde::Serialize;
 
 pub(crate) use quoit_gateway::HttpResponse as Response;
@@ -56,10 +53,8 @@ pub(crate) fn json(status: StatusCode, document: &impl Serialize) -> Response {
 }
 
 /// An answer with JSON lines, which are produced while the answer is sent.
-pub(crate) fn json_lines(
-    lines: impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send + 'static,
-) -> Response {
-    let mut response = Response::new(StreamBody::new(lines).boxed_unsync());
+pub(crate) fn json_lines(lines: impl Stream<Item = String> + Send + 'static) -> Response {
+    let mut response = Response::new(streamed(lines));
     response.headers_mut().insert(CONTENT_TYPE, JSON_LINES);
     response
 }

@@ -5,7 +5,7 @@ use hyper::{HeaderMap, Method};
 use quoit_gateway::{ActionOutcome, Need, Refusal, Requester};
 
 use crate::problem::Problem;
-use crate::route::DataRoute;
+use crate::route::{DataRoute, TableRoute};
 
 /// The access token in `Authorization`; `None` if the header is missing or has another scheme.
 pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
@@ -44,35 +44,23 @@ pub(crate) fn note_change<T>(
 /// The right that a request needs. Each line of a batch that writes needs the right to write as well, and a
 /// transaction needs a right for each of its tables.
 fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
-    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    let DataRoute::Table(table, route) = route else { return Need::Connect };
     match route {
-        DataRoute::Tables | DataRoute::Transactions => Need::Connect,
-        DataRoute::Table { table, .. } | DataRoute::Indexes { table, .. } if !is_read => {
-            Need::Change(table)
-        }
-        DataRoute::Key { table, .. }
-        | DataRoute::Items { table, .. }
-        | DataRoute::Object { table, .. }
-            if !is_read =>
-        {
+        _ if matches!(*method, Method::GET | Method::HEAD) => Need::Read(table),
+        TableRoute::Definition(_) | TableRoute::Indexes(_) => Need::Change(table),
+        TableRoute::Key(_) | TableRoute::Add(_) | TableRoute::Items(_) | TableRoute::Object(_) => {
             Need::Write(table)
         }
-        DataRoute::Add { table, .. } => Need::Write(table),
-        DataRoute::Table { table, .. }
-        | DataRoute::Keys { table }
-        | DataRoute::Key { table, .. }
-        | DataRoute::Items { table, .. }
-        | DataRoute::Owners { table, .. }
-        | DataRoute::Watch { table }
-        | DataRoute::Indexes { table, .. }
-        | DataRoute::Object { table, .. }
-        | DataRoute::Batch { table } => Need::Read(table),
+        TableRoute::Keys | TableRoute::Owners(_) | TableRoute::Watch | TableRoute::Batch => {
+            Need::Read(table)
+        }
     }
 }
 
 /// The audit log's name for a change of a table.
 pub(crate) fn action(route: &DataRoute, method: &Method) -> &'static str {
-    let alters = *method == Method::PATCH || matches!(route, DataRoute::Indexes { .. });
+    let alters =
+        *method == Method::PATCH || matches!(route, DataRoute::Table(_, TableRoute::Indexes(_)));
     if alters { "alter_table" } else { "create_table" }
 }
 

@@ -32,72 +32,35 @@ pub(crate) enum Route {
 pub(crate) enum DataRoute {
     /// `/v1/tables`
     Tables,
-    /// `/v1/tables/{table}`
-    Table {
-        /// The table's name.
-        table: String,
-        /// The name in the path, which may be longer: see [`stored_name`].
-        full_name: String,
-    },
-    /// `/v1/tables/{table}/keys`
-    Keys {
-        /// The table's name.
-        table: String,
-    },
-    /// `/v1/tables/{table}/keys/{key}`
-    Key {
-        /// The table's name.
-        table: String,
-        /// The partition key.
-        partition: Bytes,
-    },
-    /// `/v1/tables/{table}/keys/{key}/add`
-    Add {
-        /// The table's name.
-        table: String,
-        /// The partition key.
-        partition: Bytes,
-    },
-    /// `/v1/tables/{table}/keys/{key}/items`
-    Items {
-        /// The table's name.
-        table: String,
-        /// The partition key.
-        partition: Bytes,
-    },
-    /// `/v1/tables/{table}/keys/{key}/owners`
-    Owners {
-        /// The table's name.
-        table: String,
-        /// The partition key.
-        partition: Bytes,
-    },
-    /// `/v1/tables/{table}/watch`
-    Watch {
-        /// The table's name.
-        table: String,
-    },
-    /// `/v1/tables/{table}/indexes`, and the paths below it
-    Indexes {
-        /// The table's name.
-        table: String,
-        /// The rest of the path.
-        route: IndexRoute,
-    },
-    /// `/v1/buckets/{bucket}/objects/{key}`
-    Object {
-        /// The bucket's name.
-        table: String,
-        /// The key, which may have slashes.
-        key: String,
-    },
     /// `/v1/transactions`
     Transactions,
+    /// A path of the table or the bucket with this stored name.
+    Table(String, TableRoute),
+}
+
+/// A route of one table. The bytes are the partition key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TableRoute {
+    /// `/v1/tables/{table}`, with the name in the path, which may be longer: see [`stored_name`].
+    Definition(String),
+    /// `/v1/tables/{table}/keys`
+    Keys,
+    /// `/v1/tables/{table}/keys/{key}`
+    Key(Bytes),
+    /// `/v1/tables/{table}/keys/{key}/add`
+    Add(Bytes),
+    /// `/v1/tables/{table}/keys/{key}/items`
+    Items(Bytes),
+    /// `/v1/tables/{table}/keys/{key}/owners`
+    Owners(Bytes),
+    /// `/v1/tables/{table}/watch`
+    Watch,
+    /// `/v1/tables/{table}/indexes`, and the paths below it
+    Indexes(IndexRoute),
+    /// `/v1/buckets/{bucket}/objects/{key}`, with the key, which may have slashes.
+    Object(String),
     /// `/v1/tables/{table}/batch`
-    Batch {
-        /// The table's name.
-        table: String,
-    },
+    Batch,
 }
 
 impl DataRoute {
@@ -106,55 +69,35 @@ impl DataRoute {
         match self {
             Self::Tables => "/v1/tables",
             Self::Transactions => "/v1/transactions",
-            Self::Table { .. } => "/v1/tables/{table}",
-            Self::Keys { .. } => "/v1/tables/{table}/keys",
-            Self::Key { .. } => "/v1/tables/{table}/keys/{key}",
-            Self::Add { .. } => "/v1/tables/{table}/keys/{key}/add",
-            Self::Items { .. } => "/v1/tables/{table}/keys/{key}/items",
-            Self::Owners { .. } => "/v1/tables/{table}/keys/{key}/owners",
-            Self::Watch { .. } => "/v1/tables/{table}/watch",
-            Self::Indexes { route, .. } => match route {
-                IndexRoute::All => "/v1/tables/{table}/indexes",
-                IndexRoute::One(_) => "/v1/tables/{table}/indexes/{index}",
-                IndexRoute::Items(..) => "/v1/tables/{table}/indexes/{index}/keys/{key}/items",
+            Self::Table(_, route) => match route {
+                TableRoute::Definition(_) => "/v1/tables/{table}",
+                TableRoute::Keys => "/v1/tables/{table}/keys",
+                TableRoute::Key(_) => "/v1/tables/{table}/keys/{key}",
+                TableRoute::Add(_) => "/v1/tables/{table}/keys/{key}/add",
+                TableRoute::Items(_) => "/v1/tables/{table}/keys/{key}/items",
+                TableRoute::Owners(_) => "/v1/tables/{table}/keys/{key}/owners",
+                TableRoute::Watch => "/v1/tables/{table}/watch",
+                TableRoute::Indexes(route) => match route {
+                    IndexRoute::All => "/v1/tables/{table}/indexes",
+                    IndexRoute::One(_) => "/v1/tables/{table}/indexes/{index}",
+                    IndexRoute::Items(..) => "/v1/tables/{table}/indexes/{index}/keys/{key}/items",
+                },
+                TableRoute::Batch => "/v1/tables/{table}/batch",
+                TableRoute::Object(_) => "/v1/buckets/{bucket}/objects/{key}",
             },
-            Self::Batch { .. } => "/v1/tables/{table}/batch",
-            Self::Object { .. } => "/v1/buckets/{bucket}/objects/{key}",
         }
     }
 
     /// Whether the answer contains stored data. The page looks up owners also on a node that serves no data.
     pub(crate) fn holds_data(&self) -> bool {
-        match self {
-            Self::Owners { .. } => false,
-            Self::Tables
-            | Self::Transactions
-            | Self::Table { .. }
-            | Self::Keys { .. }
-            | Self::Key { .. }
-            | Self::Add { .. }
-            | Self::Items { .. }
-            | Self::Watch { .. }
-            | Self::Indexes { .. }
-            | Self::Object { .. }
-            | Self::Batch { .. } => true,
-        }
+        !matches!(self, Self::Table(_, TableRoute::Owners(_)))
     }
 
     /// The name of the table, if the path has one.
     pub(crate) fn table(&self) -> Option<&str> {
         match self {
             Self::Tables | Self::Transactions => None,
-            Self::Table { table, .. }
-            | Self::Keys { table }
-            | Self::Key { table, .. }
-            | Self::Add { table, .. }
-            | Self::Items { table, .. }
-            | Self::Indexes { table, .. }
-            | Self::Owners { table, .. }
-            | Self::Watch { table }
-            | Self::Object { table, .. }
-            | Self::Batch { table } => Some(table),
+            Self::Table(table, _) => Some(table),
         }
     }
 }
@@ -170,6 +113,7 @@ impl Route {
         };
         // Roles refer to the stored name, so the rights must be checked with it.
         let table = |text: &str| full_name(text).map(|name| stored_name(&name));
+        let of_table = |table, route| Self::Data(DataRoute::Table(table, route));
         Ok(match parts.as_slice() {
             ["healthz"] => Self::Healthz,
             ["readyz"] => Self::Readyz,
@@ -177,43 +121,38 @@ impl Route {
             ["v1", "openapi.json"] => Self::OpenApi,
             [""] | ["ui"] => Self::Page(Asset::Page),
             ["ui", "cluster.json"] => Self::Cluster,
-            ["ui", name] => match Asset::of(name) {
-                Some(asset) => Self::Page(asset),
-                None => return Err(no_such_path()),
-            },
+            ["ui", name] => Self::Page(Asset::of(name).ok_or_else(no_such_path)?),
             ["v1", "transactions"] => Self::Data(DataRoute::Transactions),
             ["v1", "buckets", name, "objects", key @ ..] if !matches!(key, [] | [""]) => {
                 let key = String::from_utf8(decode(&key.join("/"), false)?.into());
                 let key = key
                     .map_err(|_| Problem::invalid("the key of an object must be text in UTF-8"))?;
-                Self::Data(DataRoute::Object { table: table(name)?, key })
+                of_table(table(name)?, TableRoute::Object(key))
             }
             ["v1", "tables"] => Self::Data(DataRoute::Tables),
             ["v1", "tables", name] if !name.is_empty() => {
-                Self::Data(DataRoute::Table { table: table(name)?, full_name: full_name(name)? })
+                of_table(table(name)?, TableRoute::Definition(full_name(name)?))
             }
-            ["v1", "tables", name, "batch"] => Self::Data(DataRoute::Batch { table: table(name)? }),
-            ["v1", "tables", name, "watch"] => Self::Data(DataRoute::Watch { table: table(name)? }),
-            ["v1", "tables", name, "keys"] => Self::Data(DataRoute::Keys { table: table(name)? }),
+            ["v1", "tables", name, "batch"] => of_table(table(name)?, TableRoute::Batch),
+            ["v1", "tables", name, "watch"] => of_table(table(name)?, TableRoute::Watch),
+            ["v1", "tables", name, "keys"] => of_table(table(name)?, TableRoute::Keys),
             ["v1", "tables", name, "keys", key] if !key.is_empty() => {
-                Self::Data(DataRoute::Key { table: table(name)?, partition: decode(key, false)? })
+                of_table(table(name)?, TableRoute::Key(decode(key, false)?))
             }
             ["v1", "tables", name, "keys", key, "add"] if !key.is_empty() => {
-                Self::Data(DataRoute::Add { table: table(name)?, partition: decode(key, false)? })
+                of_table(table(name)?, TableRoute::Add(decode(key, false)?))
             }
             ["v1", "tables", name, "keys", key, "items"] if !key.is_empty() => {
-                Self::Data(DataRoute::Items { table: table(name)?, partition: decode(key, false)? })
+                of_table(table(name)?, TableRoute::Items(decode(key, false)?))
             }
             ["v1", "tables", name, "keys", key, "owners"] if !key.is_empty() => {
                 let partition = decode(key, false)?;
-                Self::Data(DataRoute::Owners { table: table(name)?, partition })
+                of_table(table(name)?, TableRoute::Owners(partition))
             }
             ["v1", "tables", name, "indexes", rest @ ..] => {
-                Self::Data(DataRoute::Indexes { table: table(name)?, route: index_route(rest)? })
+                of_table(table(name)?, TableRoute::Indexes(index_route(rest)?))
             }
-            _ => {
-                return Err(no_such_path());
-            }
+            _ => return Err(no_such_path()),
         })
     }
 
@@ -223,21 +162,22 @@ impl Route {
         match self {
             Self::Healthz | Self::Readyz | Self::Metrics | Self::OpenApi => GET,
             Self::Page(_) | Self::Cluster => GET,
-            Self::Data(route) => match route {
-                DataRoute::Tables | DataRoute::Keys { .. } => GET,
-                DataRoute::Items { .. } => &[Method::GET, Method::HEAD, Method::DELETE],
-                DataRoute::Table { .. } => &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH],
-                DataRoute::Key { .. } => {
+            Self::Data(DataRoute::Tables) => GET,
+            Self::Data(DataRoute::Transactions) => &[Method::POST],
+            Self::Data(DataRoute::Table(_, route)) => match route {
+                TableRoute::Keys | TableRoute::Owners(_) | TableRoute::Watch => GET,
+                TableRoute::Items(_) => &[Method::GET, Method::HEAD, Method::DELETE],
+                TableRoute::Definition(_) => {
+                    &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH]
+                }
+                TableRoute::Key(_) => {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH, Method::DELETE]
                 }
-                DataRoute::Add { .. } | DataRoute::Batch { .. } | DataRoute::Transactions => {
-                    &[Method::POST]
-                }
-                DataRoute::Owners { .. } | DataRoute::Watch { .. } => GET,
-                DataRoute::Indexes { route: IndexRoute::One(_), .. } | DataRoute::Object { .. } => {
+                TableRoute::Add(_) | TableRoute::Batch => &[Method::POST],
+                TableRoute::Indexes(IndexRoute::One(_)) | TableRoute::Object(_) => {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE]
                 }
-                DataRoute::Indexes { .. } => GET,
+                TableRoute::Indexes(_) => GET,
             },
         }
     }
@@ -290,7 +230,9 @@ mod tests {
     #[test]
     fn keys_are_any_bytes() {
         let key = |path: &str| match Route::of(path) {
-            Ok(Route::Data(DataRoute::Key { table, partition })) => (table, partition),
+            Ok(Route::Data(DataRoute::Table(table, TableRoute::Key(partition)))) => {
+                (table, partition)
+            }
             other => panic!("{path}: {other:?}"),
         };
         assert_eq!(key("/v1/tables/t/keys/a"), ("t".into(), "a".into()));
@@ -300,15 +242,15 @@ mod tests {
         assert_eq!(key("/v1/tables/t/keys/a%2Fitems+%25").1, "a/items+%");
         assert!(matches!(
             Route::of("/v1/tables/t/keys/%ff/items"),
-            Ok(Route::Data(DataRoute::Items { partition, .. })) if partition[..] == [0xff]
+            Ok(Route::Data(DataRoute::Table(_, TableRoute::Items(key)))) if key[..] == [0xff]
         ));
         assert!(matches!(
             Route::of("/v1/tables/t/keys/%ff/owners"),
-            Ok(Route::Data(DataRoute::Owners { partition, .. })) if partition[..] == [0xff]
+            Ok(Route::Data(DataRoute::Table(_, TableRoute::Owners(key)))) if key[..] == [0xff]
         ));
         assert!(matches!(
             Route::of("/v1/tables/t/keys/%ff/add"),
-            Ok(Route::Data(DataRoute::Add { partition, .. })) if partition[..] == [0xff]
+            Ok(Route::Data(DataRoute::Table(_, TableRoute::Add(key)))) if key[..] == [0xff]
         ));
     }
 

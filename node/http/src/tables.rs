@@ -19,15 +19,14 @@ use quoit_client::{
     TableOptions,
 };
 use quoit_client::{NewKind, NewTable};
-use quoit_gateway::{Need, Requester, TableDefinition};
+use quoit_gateway::{Need, Requester, TableDefinition, WholeBody};
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 use serde_json::{Value as Json, json};
-use tokio::time::Instant;
 
 use self::schemas::{ExpiryAlteration, SchemaOptions, impossible};
 use crate::body;
-use crate::problem::{Kind, Problem, WriteOutcome};
+use crate::problem::{Kind, Problem};
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
 use crate::tag::Preconditions;
@@ -57,7 +56,7 @@ const N_NEEDS_PLAN: &str = "another N moves data, so an operator must plan it: r
 
 /// The options in a request body. An option that is left out gets its default when a table is created, and stays as
 /// it is when a table is altered.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with the options of a table")]
 struct OptionsJson {
     n: Option<u8>,
@@ -142,7 +141,7 @@ pub(crate) async fn list(
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     let with_size = Query::parse(request.uri().query(), &["size"])?.wants_size()?;
-    let client = requester.client(Need::Connect, Instant::now() + TIMEOUT).await?;
+    let client = requester.client(Need::Connect, TIMEOUT).await?;
     let record = client.refresh_record().await?;
     let tables = shown(requester, &client, &record.tables, with_size).await;
     Ok(response::json(StatusCode::OK, &json!({ "tables": tables })))
@@ -165,7 +164,7 @@ pub(crate) async fn serve(
 }
 
 async fn show(requester: &Requester, name: &str, with_size: bool) -> Result<Response, Problem> {
-    let client = requester.client(Need::Read(name), Instant::now() + TIMEOUT).await?;
+    let client = requester.client(Need::Read(name), TIMEOUT).await?;
     // Another client may have altered the table since this node's client asked for the record.
     client.refresh_record().await?;
     let target = requester.readable_table(name, TIMEOUT).await?;
@@ -195,11 +194,7 @@ async fn create(
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     let name = &stored_name(full_name);
-    body::check_headers(request.headers())?;
-    check_json(&request)?;
-    let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
-    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let (client, preconditions, held) = receive_change(requester, name, request).await?;
     let known = client.refresh_record().await?;
     let table = new_table(&held.bytes, full_name, &known)?;
     let NewTable { kind, options, datacenters, tracking, .. } = &table;
@@ -225,19 +220,13 @@ async fn alter(
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    body::check_headers(request.headers())?;
-    check_json(&request)?;
-    let preconditions = Preconditions::of_headers(request.headers())?;
-    let client = requester.client(Need::Change(name), Instant::now() + TIMEOUT).await?;
-    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let (client, preconditions, held) = receive_change(requester, name, request).await?;
     let mut document = document(&held.bytes)?;
     let expiry = ExpiryAlteration::of(&mut document)?;
     let feed = feeds::take(&mut document)?;
     let alteration = alteration(document)?;
     let known = client.refresh_record().await?;
-    let Some(table) = known.table(name) else {
-        return Err(TableChangeError::UnknownTable { table: name.to_owned() }.into());
-    };
+    let table = find_table(&known, name)?;
     let altered = table.altered(alteration.apply(&table.options));
     altered.check(known.members.len()).map_err(TableChangeError::Options)?;
     if expiry.is_some() && (table.schema.is_none() || alteration != TableAlteration::default()) {
@@ -251,7 +240,7 @@ async fn alter(
     check_exists(&preconditions, &known, name)?;
     let mut unconfirmed = Vec::new();
     let record = match expiry {
-        // Every node that serves this route has a DynamoDB endpoint, which corrects the expiry of the existing items.
+        // A background job corrects the expiry of the existing items.
         Some(expiry) => set_expiry_attribute(&client, name, expiry.attribute.as_deref()).await,
         None if feed.is_some() => client.change_tracking(name, feed).await,
         None => client.alter_table_and_confirm(name, alteration).await.map(|(record, nodes)| {
@@ -278,7 +267,7 @@ pub(crate) fn refusal(error: TableChangeError, differs: bool) -> Problem {
 fn changed<'a>(record: &'a ClusterRecord, name: &str) -> Result<TableJson<'a>, Problem> {
     let Some(table) = record.table(name) else {
         let detail = "the change was made, but another client has dropped the table since";
-        return Err(Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown));
+        return Err(Problem::unknown(detail));
     };
     Ok(TableJson::of(table))
 }
@@ -293,50 +282,56 @@ fn check_exists(
     let exists = record.table(name).is_some();
     preconditions.check_untagged(exists).map_err(|_| {
         let detail = if exists { "the table exists already" } else { "there is no such table" };
-        Problem::new(Kind::PreconditionFailed, detail).with_outcome(WriteOutcome::NotDone)
+        Problem::not_done(Kind::PreconditionFailed, detail)
     })?;
     Ok(exists)
 }
 
-/// Accepts only JSON. This also keeps out web pages of other sites, which cannot send this type: see `access`.
-pub(crate) fn check_json(request: &Request<Incoming>) -> Result<(), Problem> {
-    match body::media_type(request.headers()) {
-        None => Ok(()),
-        Some(given) if given.eq_ignore_ascii_case("application/json") => Ok(()),
-        Some(_) => Err(Problem::new(
-            Kind::UnsupportedMediaType,
-            "the options must be JSON: send Content-Type: application/json",
-        )),
+/// Checks the head of a request that changes a table or its indexes, and reads the body.
+pub(crate) async fn receive_change(
+    requester: &Requester,
+    name: &str,
+    request: Request<Incoming>,
+) -> Result<(Client, Preconditions, WholeBody), Problem> {
+    let headers = request.headers();
+    body::check_headers(headers)?;
+    // Accepting only JSON also keeps out web pages of other sites, which cannot send this type: see `access`.
+    if body::media_type(headers).is_some_and(|it| !it.eq_ignore_ascii_case("application/json")) {
+        let detail = "the options must be JSON: send Content-Type: application/json";
+        return Err(Problem::new(Kind::UnsupportedMediaType, detail));
     }
+    let preconditions = Preconditions::of_headers(headers)?;
+    let client = requester.client(Need::Change(name), TIMEOUT).await?;
+    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    Ok((client, preconditions, held))
+}
+
+pub(crate) fn find_table<'a>(
+    record: &'a ClusterRecord,
+    name: &str,
+) -> Result<&'a TableDefinition, TableChangeError> {
+    record.table(name).ok_or_else(|| TableChangeError::UnknownTable { table: name.to_owned() })
 }
 
 /// The problem of options that are not valid. The table has not been changed.
 fn invalid(message: String) -> Problem {
-    Problem::invalid(message).with_outcome(WriteOutcome::NotDone)
+    Problem::not_done(Kind::Invalid, message)
 }
 
 /// Reads the options of a new table. An empty body means the defaults.
 fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<NewTable, Problem> {
-    let (mut replicas, mut schema) = (BTreeMap::new(), SchemaOptions::default());
-    let mut feed = None;
-    let given = match bytes {
-        [] => OptionsJson::default(),
-        _ => {
-            let mut document = document(bytes)?;
-            replicas = take_replicas(&mut document)?;
-            schema = SchemaOptions::take(&mut document)?;
-            feed = feeds::take(&mut document)?.filter(|it| *it != TrackingChange::DisableFeed);
-            options_of(document)?
-        }
-    };
+    let mut document = if bytes.is_empty() { json!({}) } else { document(bytes)? };
+    let replicas = take_replicas(&mut document)?;
+    let schema = SchemaOptions::take(&mut document)?;
+    let feed = feeds::take(&mut document)?.filter(|it| *it != TrackingChange::DisableFeed);
+    let given = options_of(document)?;
     let policy = match given.policy {
         None if schema.has_key() || given.ordered => ConflictPolicy::Register,
         None => ConflictPolicy::Latest,
         Some(word) => word.parse().map_err(|error| invalid(format!("policy: {error}")))?,
     };
     if given.ordered && (policy != ConflictPolicy::Register || schema.has_key()) {
-        let detail = "only a register table without a schema can be ordered";
-        return Err(Problem::new(Kind::CannotBeHad, detail).with_outcome(WriteOutcome::NotDone));
+        return Err(impossible("only a register table without a schema can be ordered"));
     }
     let usual = u8::try_from(record.members.len().clamp(1, REPLICATION)).expect("at most three");
     let options = TableOptions {
@@ -363,8 +358,7 @@ fn take_replicas(options: &mut Json) -> Result<BTreeMap<String, u8>, Problem> {
     if !options.get("n").is_some_and(Json::is_object) {
         return Ok(BTreeMap::new());
     }
-    let numbers = options.as_object_mut().and_then(|options| options.remove("n"));
-    let mut numbers = numbers.unwrap_or_default();
+    let mut numbers = take_option(options, "n").unwrap_or_default();
     normalize_numbers(&mut numbers);
     let wrong = "n is wrong: write a number, or one from 1 to 127 for each datacenter, such as {\"dc1\": 3, \"dc2\": 2}";
     let numbers = serde_json::from_value::<BTreeMap<String, u8>>(numbers).unwrap_or_default();
@@ -372,7 +366,7 @@ fn take_replicas(options: &mut Json) -> Result<BTreeMap<String, u8>, Problem> {
         return Err(invalid(wrong.to_owned()));
     }
     if !numbers.values().all(|number| (1..=127).contains(number)) {
-        return Err(Problem::new(Kind::CannotBeHad, wrong).with_outcome(WriteOutcome::NotDone));
+        return Err(impossible(wrong));
     }
     Ok(numbers)
 }
@@ -444,4 +438,8 @@ fn null_of(document: &Json) -> Option<&str> {
     options
         .find(|(name, value)| value.is_null() && *name != "ttl_ms")
         .map(|(name, _)| name.as_str())
+}
+
+fn take_option(options: &mut Json, name: &str) -> Option<Json> {
+    options.as_object_mut()?.remove(name)
 }

@@ -219,11 +219,9 @@ pub(crate) fn has_no_tag() -> Problem {
 pub(crate) fn precondition_failed(reading: &Reading) -> Problem {
     let detail =
         "the key is not in the state that the request requires: read it again, then decide";
-    let tag = Tag::of(reading).map(|tag| (ETAG, header_value(tag.text(""))));
-    let headers = context_header(&reading.context).into_iter().chain(tag);
-    headers.fold(Problem::new(Kind::PreconditionFailed, detail), |problem, (name, value)| {
-        problem.with_header(name, value)
-    })
+    let problem = Problem::new(Kind::PreconditionFailed, detail).with_context(&reading.context);
+    let Some(tag) = Tag::of(reading) else { return problem };
+    problem.with_header(ETAG, header_value(tag.text("")))
 }
 
 /// Reads one of the two headers.

@@ -102,14 +102,13 @@ async fn prepare(
         };
         tables.insert(name, target.table);
     }
-    let client = requester.client(Need::Connect, deadline).await?;
+    let client = requester.client(Need::Connect, left()).await?;
     let (transaction, report) = written.prepare(&client, &tables)?;
     Ok((transaction.with_timeout(left()), report))
 }
 
 fn problem_of(error: TransactionError, report: &TransactionReport, identity: &Identity) -> Problem {
-    let not_done =
-        |kind| Problem::new(kind, with_sources(&error)).with_outcome(WriteOutcome::NotDone);
+    let not_done = |kind| Problem::not_done(kind, with_sources(&error));
     match &error {
         TransactionError::Refused(reasons) => {
             let kind = if reasons.iter().any(|it| it.obstacle == Some(Obstacle::ConditionFalse)) {
@@ -133,7 +132,7 @@ fn problem_of(error: TransactionError, report: &TransactionReport, identity: &Id
         TransactionError::Read(error) => {
             Problem::from(error.clone()).with_outcome(WriteOutcome::NotDone)
         }
-        _ => not_done(Kind::UnknownOutcome).with_outcome(WriteOutcome::Unknown),
+        _ => Problem::unknown(with_sources(&error)),
     }
 }
 
@@ -142,7 +141,7 @@ fn unknown(id: TransactionId, reason: &str, identity: &Identity) -> Problem {
         let detail = format!(
             "it is unknown whether the transaction is done; to find out and to do it once at most, repeat it with {how} ({reason})"
         );
-        Problem::new(Kind::UnknownOutcome, detail).with_outcome(WriteOutcome::Unknown)
+        Problem::unknown(detail)
     };
     match identity {
         Identity::Named(_) => problem("the same Idempotency-Key, within 10 minutes"),

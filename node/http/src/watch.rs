@@ -3,19 +3,17 @@
 //! The `id` of each message is the cursor after it, so a browser that reconnects with `Last-Event-ID` misses nothing. A task
 //! produces the messages, one chunk ahead of the connection. The watches of a node share their requests to the cluster.
 
-use std::convert::Infallible;
 use std::fmt::Write;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
+use http_body_util::BodyExt;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use quoit_admin::Notation;
 use quoit_client::feed::{Event, Scope, Start, Watch, WatchError};
-use quoit_gateway::{Caller, EventRoom, Gateway, HttpRequest, Need, Requester, holding};
+use quoit_gateway::{Caller, EventRoom, Gateway, HttpRequest, Need, Requester, holding, streamed};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -111,10 +109,8 @@ fn start_of(request: &HttpRequest, query: &Query) -> Result<Start, Problem> {
 }
 
 fn event_stream(mut chunks: mpsc::Receiver<Bytes>) -> Response {
-    let frames = stream::poll_fn(move |context| {
-        chunks.poll_recv(context).map(|chunk| chunk.map(|it| Ok::<_, Infallible>(Frame::data(it))))
-    });
-    let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+    let chunks = stream::poll_fn(move |context| chunks.poll_recv(context));
+    let mut response = Response::new(streamed(chunks));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

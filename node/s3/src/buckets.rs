@@ -14,7 +14,7 @@ use crate::error::{Code, Error};
 use crate::objects;
 use crate::payload::Payload;
 use crate::reply::{Outcome, Reply};
-use crate::xml::Document;
+use crate::xml::{Document, Element};
 
 /// The region that Quoit names. It accepts any.
 const REGION: &str = "us-east-1";
@@ -53,11 +53,8 @@ pub(crate) async fn list(call: &Call<'_>) -> Outcome {
 pub(crate) async fn create(call: &Call<'_>, payload: &mut Payload) -> Outcome {
     let name = &call.address.bucket;
     let create = async {
-        payload
-            .document(call, ("CreateBucketConfiguration", true), |it| {
-                it.map_or(Ok(()), |it| it.allow_only(&["LocationConstraint"]))
-            })
-            .await?;
+        let check = |root: &Element| root.allow_only(&["LocationConstraint"]);
+        payload.document(call, ("CreateBucketConfiguration", true), check).await?;
         let client = call.client(Need::Change(name)).await?;
         match client.record().table(name) {
             Some(table) if table.kind() != TableKind::Bucket => {

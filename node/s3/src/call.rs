@@ -8,7 +8,6 @@ use hyper::http::request::Parts;
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, WallTime};
 use quoit_gateway::{ActionOutcome, Gateway, Need, Requester};
-use tokio::time::Instant;
 
 use crate::address::{Address, Query};
 use crate::error::{Code, Error};
@@ -93,7 +92,7 @@ impl Call<'_> {
 
     /// The cluster's client, with the latest record. Another node may have changed the buckets a moment ago.
     pub(crate) async fn client(&self, need: Need<'_>) -> Result<Client, Error> {
-        let client = self.requester.client(need, Instant::now() + TIMEOUT).await?;
+        let client = self.requester.client(need, TIMEOUT).await?;
         client
             .refresh_record()
             .await

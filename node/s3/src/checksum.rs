@@ -217,6 +217,11 @@ pub(crate) fn write(document: &mut Document, checksum: Option<&Checksum>) {
     }
 }
 
+/// Adds the elements with the checksum of a whole object, and with its type.
+pub(crate) fn write_with_type(document: &mut Document, checksum: Option<&Checksum>) {
+    write(document.each("ChecksumType", checksum.map(type_of)), checksum);
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -40,8 +40,7 @@ struct Rule {
 }
 
 pub(crate) async fn put(call: &Call<'_>, payload: &mut Payload) -> Outcome {
-    let text = payload
-        .document(call, (ROOT, true), |it| Ok(Some(Rules::read(&it.unwrap_or_default())?.text())));
+    let text = payload.document(call, (ROOT, true), |it| Ok(Some(Rules::read(it)?.text())));
     call.configure(SETTING, text).await?;
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -256,7 +256,4 @@ impl Endpoint for S3 {
         // The answer takes memory until it is sent: keep the permit until then.
         holding(response, progress.permit)
     }
-
-    /// The node's workers apply the lifecycle rules, also on nodes without this endpoint.
-    async fn run_in_background(&self, _: &Gateway) {}
 }

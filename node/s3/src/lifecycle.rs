@@ -20,8 +20,7 @@ use crate::reply::{Outcome, Reply};
 pub const SETTING: &str = quoit_client::rules::LIFECYCLE_SETTING;
 
 pub(crate) async fn put(call: &Call<'_>, payload: &mut Payload) -> Outcome {
-    let text = payload
-        .document(call, (ROOT, true), |it| Ok(Some(Rules::read(&it.unwrap_or_default())?.text())));
+    let text = payload.document(call, (ROOT, true), |it| Ok(Some(Rules::read(it)?.text())));
     call.configure(SETTING, text).await?;
     Ok(Reply::empty(StatusCode::OK))
 }

@@ -95,8 +95,7 @@ pub(crate) async fn copy_part(call: &Call<'_>) -> Outcome {
 
 pub(crate) async fn complete(call: &Call<'_>, payload: &mut Payload) -> Outcome {
     let (bucket, upload) = (call.writable().await?, upload_id(call)?);
-    let named =
-        payload.document(call, (ROOT, false), |it| read_parts(&it.unwrap_or_default())).await?;
+    let named = payload.document(call, (ROOT, false), read_parts).await?;
     let wanted = Vec::from_iter(named.iter().map(|it| (it.number, it.etag)));
     let info = match bucket.choose_parts(call.key(), upload, &wanted).await? {
         Completion::Done(info) => *info,
@@ -108,10 +107,7 @@ pub(crate) async fn complete(call: &Call<'_>, payload: &mut Payload) -> Outcome 
     let mut document = Document::new("CompleteMultipartUploadResult");
     document.text("Location", url_of(call.head, call.is_encrypted));
     document.text("Bucket", bucket.name()).text("Key", call.key()).text("ETag", quoted(info.etag));
-    checksum::write(
-        document.each("ChecksumType", info.checksum.as_ref().map(checksum::type_of)),
-        info.checksum.as_ref(),
-    );
+    checksum::write_with_type(&mut document, info.checksum.as_ref());
     Ok(Reply::from(document).headers(lifecycle::expiration(bucket, call.key(), &info)))
 }
 

@@ -122,13 +122,13 @@ impl Payload {
         Ok((staged, checksum))
     }
 
-    /// Reads the body as XML with this root, and converts it. An empty body gives `None`. Without `has_checksum`, a header
+    /// Reads the body as XML with this root, and converts it. An empty body gives an empty element. Without `has_checksum`, a header
     /// `x-amz-checksum-*` describes something else.
     pub(crate) async fn document<T>(
         &mut self,
         call: &Call<'_>,
         (root, has_checksum): (&str, bool),
-        convert: impl FnOnce(Option<Element>) -> Result<T, Error>,
+        convert: impl FnOnce(&Element) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let length = Self::length(call.headers)
             .or_else(|error| if self.has_ended { Ok(Some(0)) } else { Err(error) })?;
@@ -153,7 +153,7 @@ impl Payload {
         let mut hashes = reception.hashes(reception.checksum.as_ref().map(|it| it.0));
         hashes.update(&whole);
         reception.verify(|| Etag::of(&whole), hashes)?;
-        convert((!whole.is_empty()).then(|| Element::parse(&whole, root)).transpose()?)
+        convert(&if whole.is_empty() { Element::default() } else { Element::parse(&whole, root)? })
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {

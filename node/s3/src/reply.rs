@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http_body_util::{BodyExt, Empty, Full, StreamBody};
+use http_body_util::{BodyExt, Empty, Full};
 use hyper::StatusCode;
-use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue, IntoHeaderName};
-use quoit_gateway::{Body, HttpResponse};
+use quoit_gateway::{Body, HttpResponse, streamed};
 
 use crate::error::Error;
 use crate::xml::{DECLARATION, Document};
@@ -28,7 +26,7 @@ impl Reply {
         Self::of_body(Empty::new().boxed_unsync()).status(status)
     }
 
-    pub(crate) fn of_body(body: Body) -> Self {
+    fn of_body(body: Body) -> Self {
         Self(HttpResponse::new(body))
     }
 
@@ -66,11 +64,8 @@ impl Reply {
             });
             Some((document.finish(), None))
         });
-        let frames = stream::iter([DECLARATION.to_owned()])
-            .chain(rest)
-            .map(|text| Ok(Frame::data(Bytes::from(text))));
-        Ok(Self::of_body(StreamBody::new(frames).boxed_unsync())
-            .header(CONTENT_TYPE, "application/xml"))
+        let texts = stream::iter([DECLARATION.to_owned()]).chain(rest);
+        Ok(Self::of_body(streamed(texts)).header(CONTENT_TYPE, "application/xml"))
     }
 
     pub(crate) fn status(mut self, status: StatusCode) -> Self {

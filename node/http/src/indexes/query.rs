@@ -2,28 +2,23 @@
 //!
 //! As for the items of a partition key, only one page is in memory, and the last line may have a cursor and a problem.
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use bytes::Bytes;
-use futures_util::stream::{self, Stream};
 use hyper::Request;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use hyper::header::HeaderName;
 use quoit_admin::{Notation, WrittenQuery, index_row_json, parse_field_type};
 use quoit_client::index::{IndexPages, IndexRow};
 use quoit_gateway::Requester;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use tokio::time::Instant;
 
 use crate::accept;
 use crate::listing::{cursor_of, key_of};
+use crate::paging::{self, LIFETIME, Paging};
 use crate::problem::Problem;
 use crate::query::{Query, contradiction};
-use crate::response::{self, Response};
+use crate::response::Response;
 
-/// Maximum duration of an answer. After that it ends with a cursor.
-const LIFETIME: Duration = Duration::from_secs(60);
 /// Header with the lag of the first page, in milliseconds.
 const LAG: HeaderName = HeaderName::from_static("quoit-lag-ms");
 const PARAMETERS: [&str; 11] = [
@@ -69,14 +64,11 @@ pub(super) async fn serve(
     if let Some(position) = position {
         pages = pages.after(position);
     }
-    // Read the first page before the answer begins, so that an error still determines the status.
     let (rows, lag) = pages.next().await?.map(|page| (page.rows, page.lag)).unwrap_or_default();
-    let answer = Answer {
-        pages,
-        notation: Notation::of(index.table().definition()),
-        until: Instant::now() + LIFETIME,
-    };
-    let mut response = response::json_lines(lines(answer, rows));
+    let notation = Notation::of(index.table().definition());
+    let first = lines(&rows, &notation);
+    let until = Instant::now() + LIFETIME;
+    let mut response = paging::answer(Answer { pages, notation, until }, first);
     response.headers_mut().insert(LAG, u64::try_from(lag.as_millis()).unwrap_or(u64::MAX).into());
     Ok(response)
 }
@@ -105,44 +97,23 @@ fn written_query(partition: Bytes, query: &Query) -> Result<WrittenQuery, Proble
     })
 }
 
-impl Answer {
-    /// The rows of the next page that has any. The error is the last line, if the answer needs one.
-    async fn next(&mut self) -> Result<Vec<IndexRow>, Option<Json>> {
-        let problem = loop {
-            if Instant::now() >= self.until {
-                break None;
-            }
-            match self.pages.next().await {
-                Ok(Some(page)) if page.rows.is_empty() => {}
-                Ok(Some(page)) => return Ok(page.rows),
-                Ok(None) => break None,
-                Err(error) => break Some(Problem::from(error)),
-            }
-        };
-        let cursor = self.pages.position().map(cursor_of).unwrap_or_default();
-        Err(match problem {
-            Some(problem) => Some(json!({ "cursor": cursor, "problem": problem.document() })),
-            None => (!self.pages.is_done()).then(|| json!({ "cursor": cursor })),
-        })
+impl Paging for Answer {
+    async fn next(&mut self) -> Result<Option<String>, Problem> {
+        if Instant::now() >= self.until {
+            return Ok(None);
+        }
+        Ok(self.pages.next().await?.map(|page| lines(&page.rows, &self.notation)))
+    }
+
+    fn cursor(&self) -> String {
+        self.pages.position().map(cursor_of).unwrap_or_default()
+    }
+
+    fn needs_cursor(&self) -> bool {
+        !self.pages.is_done()
     }
 }
 
-/// The lines of an answer whose first page has been read already.
-fn lines(
-    answer: Answer,
-    first: Vec<IndexRow>,
-) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> {
-    stream::unfold(Some((answer, first)), |state| async move {
-        let (mut answer, mut rows) = state?;
-        if rows.is_empty() {
-            rows = match answer.next().await {
-                Ok(rows) => rows,
-                Err(last) => return Some((Ok(Frame::data(format!("{}\n", last?).into())), None)),
-            };
-        }
-        let line =
-            |row: &IndexRow| format!("{}\n", Json::from(index_row_json(row, &answer.notation)));
-        let text: String = rows.iter().map(line).collect();
-        Some((Ok(Frame::data(text.into())), Some((answer, Vec::new()))))
-    })
+fn lines(rows: &[IndexRow], notation: &Notation) -> String {
+    rows.iter().map(|row| Json::from(index_row_json(row, notation)).to_string() + "\n").collect()
 }

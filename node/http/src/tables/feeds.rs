@@ -4,7 +4,7 @@ use quoit_client::tracking::{Feed, FeedOptions, LaneCount, TrackingChange, Track
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::{invalid, normalize_numbers, null_of};
+use super::{invalid, normalize_numbers, null_of, take_option};
 use crate::problem::Problem;
 
 /// The settings of a feed that is turned on.
@@ -17,9 +17,7 @@ struct FeedJson {
 
 /// Removes `feed` from the options of a table, and returns its change; `None` if the options lack it.
 pub(super) fn take(options: &mut Json) -> Result<Option<TrackingChange>, Problem> {
-    let Some(mut feed) = options.as_object_mut().and_then(|options| options.remove("feed")) else {
-        return Ok(None);
-    };
+    let Some(mut feed) = take_option(options, "feed") else { return Ok(None) };
     normalize_numbers(&mut feed);
     let wrong = |reason: &dyn std::fmt::Display| invalid(format!("feed is wrong: {reason}"));
     let given = match feed {

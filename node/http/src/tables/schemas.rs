@@ -5,11 +5,11 @@ use quoit_client::TableSchema;
 use quoit_client::{SchemaKeys, TableChangeError, TableOptions};
 use serde_json::Value as Json;
 
-use super::invalid;
-use crate::problem::{Kind, Problem, WriteOutcome};
+use super::{invalid, take_option};
+use crate::problem::{Kind, Problem};
 
 /// The options that describe a schema.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SchemaOptions {
     key: Option<String>,
     sort: Option<String>,
@@ -19,7 +19,7 @@ pub(super) struct SchemaOptions {
 impl SchemaOptions {
     /// Removes these options from the options of a new table.
     pub(super) fn take(options: &mut Json) -> Result<Self, Problem> {
-        let mut text = |name| match take(options, name) {
+        let mut text = |name| match take_option(options, name) {
             None => Ok(None),
             Some(Json::String(text)) => Ok(Some(text)),
             Some(_) => Err(invalid(format!("{name} must be a string"))),
@@ -64,7 +64,7 @@ pub(super) struct ExpiryAlteration {
 impl ExpiryAlteration {
     /// Reads the changes of a table; `None` if they leave the attribute alone.
     pub(super) fn of(changes: &mut Json) -> Result<Option<Self>, Problem> {
-        let attribute = match take(changes, "ttl_attribute") {
+        let attribute = match take_option(changes, "ttl_attribute") {
             None => return Ok(None),
             Some(Json::Null) => None,
             Some(Json::String(name)) => Some(name),
@@ -76,9 +76,5 @@ impl ExpiryAlteration {
 
 /// The problem of options that are well-formed, but that this table cannot have.
 pub(super) fn impossible(detail: &str) -> Problem {
-    Problem::new(Kind::CannotBeHad, detail).with_outcome(WriteOutcome::NotDone)
-}
-
-fn take(options: &mut Json, name: &str) -> Option<Json> {
-    options.as_object_mut()?.remove(name)
+    Problem::not_done(Kind::CannotBeHad, detail)
 }

@@ -147,17 +147,12 @@ impl Rule {
             true => document.element("Filter", |it| _ = it.text("Prefix", &self.prefix)),
             false => document.text("Prefix", &self.prefix),
         };
-        match self.expiry {
-            Some(Expiry::Days(days)) => {
-                _ = document.element("Expiration", |it| _ = it.text("Days", days))
-            }
-            Some(Expiry::Date(date)) => {
-                _ = document.element("Expiration", |it| _ = it.text("Date", iso(date)))
-            }
-            Some(Expiry::DeleteMarkers(is_on)) => {
-                _ = document.element("Expiration", |it| _ = it.text(DELETE_MARKERS, is_on))
-            }
-            None => {}
+        if let Some(expiry) = self.expiry {
+            document.element("Expiration", |it| match expiry {
+                Expiry::Days(days) => _ = it.text("Days", days),
+                Expiry::Date(date) => _ = it.text("Date", iso(date)),
+                Expiry::DeleteMarkers(is_on) => _ = it.text(DELETE_MARKERS, is_on),
+            });
         }
         if !self.has_effect() {
             self.write_old_versions(document);

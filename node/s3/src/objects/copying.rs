@@ -69,10 +69,7 @@ pub(crate) async fn copy(call: &Call<'_>) -> Outcome {
             .map_err(failure)?;
         let mut document = Document::new("CopyObjectResult");
         document.text("ETag", quoted(info.etag)).text("LastModified", iso(info.modified));
-        checksum::write(
-            document.each("ChecksumType", info.checksum.as_ref().map(checksum::type_of)),
-            info.checksum.as_ref(),
-        );
+        checksum::write_with_type(&mut document, info.checksum.as_ref());
         Ok(document)
     })
     .await

@@ -33,9 +33,7 @@ pub(crate) async fn delete(call: &Call<'_>) -> Outcome {
 
 pub(crate) async fn delete_many(call: &Call<'_>, payload: &mut Payload) -> Outcome {
     let bucket = call.writable().await?;
-    let (objects, is_quiet) = payload
-        .document(call, (DELETION_ROOT, true), |it| read_deletion(&it.unwrap_or_default()))
-        .await?;
+    let (objects, is_quiet) = payload.document(call, (DELETION_ROOT, true), read_deletion).await?;
     let delete = async |object: &Doomed| {
         check_key_length(&object.key).and(check_version(object.version.as_deref()))?;
         delete_one(bucket, &object.key, &object.condition).await

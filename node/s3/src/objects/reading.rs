@@ -8,10 +8,7 @@ use hyper::header::{
     LAST_MODIFIED, RANGE,
 };
 use quoit_client::objects::{Bucket, Checksum, HEADERS, Object};
-use quoit_gateway::holding;
-use quoit_gateway::objects::{
-    Verdict, Wanted, body_of, content_range, fetched_bytes, headers_of, http_date,
-};
+use quoit_gateway::objects::{Verdict, Wanted, content_range, download, headers_of, http_date};
 
 use super::{METADATA, find};
 use crate::call::Call;
@@ -55,16 +52,10 @@ pub(crate) async fn get(call: &Call<'_>, has_body: bool) -> Outcome {
     let (part, checksum) = select(call, bucket, &object).await?;
     let range = part.clone().unwrap_or(0..info.size);
     let length = range.end - range.start;
-    let mut reply = match has_body {
-        true => {
-            let memory =
-                call.requester.transfers().reserve(Some(fetched_bytes(&range, info.size))).await?;
-            Reply(holding(
-                Reply::of_body(body_of(bucket.read(&object, range).await?, length).await?).0,
-                memory,
-            ))
-        }
-        false => Reply::empty(StatusCode::OK),
+    let mut reply = if has_body {
+        Reply(download::<Error>(&call.requester, bucket, &object, range).await?)
+    } else {
+        Reply::empty(StatusCode::OK)
     };
     *reply.0.headers_mut() = headers;
     let checksum = checksum.filter(|_| {
@@ -154,9 +145,7 @@ pub(crate) async fn attributes(call: &Call<'_>) -> Outcome {
     }
     document.each("ETag", is_asked("ETag").then_some(info.etag));
     if let Some(whole) = info.checksum.as_ref().filter(|_| is_asked("Checksum")) {
-        document.element("Checksum", |it| {
-            checksum::write(it.text("ChecksumType", checksum::type_of(whole)), Some(whole))
-        });
+        document.element("Checksum", |it| checksum::write_with_type(it, Some(whole)));
     }
     if info.etag.parts().is_some() && is_asked("ObjectParts") {
         let number = |name| {
