@@ -26,7 +26,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const REGION_DEFAULT: &str = "us-east-1";
 
 /// What all requests of an endpoint share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) calls: Calls,
     pub(crate) deletions: Deletions,

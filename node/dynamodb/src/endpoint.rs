@@ -7,7 +7,7 @@ use std::time::{Instant, SystemTime};
 
 use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
-use quoit_client::{Calls, NodeId};
+use quoit_client::NodeId;
 use quoit_gateway::{
     Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, HttpRequest, HttpResponse,
     SignedRequest, TraceParent, TracedCall, discard_body, holding,
@@ -19,7 +19,6 @@ use crate::context::{Context, Shared};
 use crate::error::{Error, Kind};
 use crate::operation::Entry;
 use crate::reply::{self, Reply};
-use crate::tables::Deletions;
 
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 /// The name of the API in signatures and metrics.
@@ -49,8 +48,7 @@ struct Progress {
 impl DynamoDb {
     /// The endpoint of `node`. Unless `is_enabled`, it only tells clients how to enable it.
     pub fn new(node: NodeId, is_enabled: bool) -> Self {
-        let (calls, deletions) = (Calls::default(), Deletions::default());
-        let shared = Shared { calls, deletions };
+        let shared = Shared::default();
         let request_prefix = RandomState::new().hash_one(node);
         Self { is_enabled, shared, request_prefix, request_count: AtomicU64::new(0) }
     }
@@ -152,8 +150,6 @@ impl Endpoint for DynamoDb {
         // The answer takes memory until it is sent: keep the permit until then.
         holding(reply::response(result, request_id), progress.permit)
     }
-
-    async fn run_in_background(&self, _: &Gateway) {}
 }
 
 /// Converts the failure of an attempt that is certainly not done, if an earlier attempt of its call may be done. The client

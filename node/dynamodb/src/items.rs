@@ -21,15 +21,15 @@ pub(crate) use write::{DeleteItem, PutItem, UpdateItem};
 pub(crate) const REPEATED_KEYS: &str = "Provided list of item keys contains duplicates";
 
 /// What a read of one key returns.
-struct Found {
+pub(crate) struct Found {
     /// The projected item; `None` if the key has no item.
-    item: Option<Item>,
+    pub(crate) item: Option<Item>,
     /// The size of the whole item.
-    size_bytes: usize,
+    pub(crate) size_bytes: usize,
 }
 
 impl Found {
-    fn of(reading: &Reading, projection: Option<&Projection>) -> Result<Self, Error> {
+    pub(crate) fn of(reading: &Reading, projection: Option<&Projection>) -> Result<Self, Error> {
         let Some(value) = reading.single() else { return Ok(Self { item: None, size_bytes: 0 }) };
         let item = Item::decode(&value.bytes)?;
         let size_bytes = item.size_bytes();

@@ -50,10 +50,8 @@ pub(crate) static OPERATIONS: [Entry; 30] = [
 
 /// A request as the client has sent it.
 pub(crate) trait Request: Structure {
-    type Valid: Operation;
-
     /// Makes all checks that need no table, in AWS's order: stages 2 to 6.
-    fn validate(self) -> Result<Self::Valid, Error>;
+    fn validate(self) -> Result<impl Operation, Error>;
 }
 
 /// A valid request.

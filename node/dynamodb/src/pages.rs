@@ -23,7 +23,7 @@ use crate::error::{Error, refuse_if};
 use crate::model::Constraint::OneOf;
 use crate::model::structure;
 use crate::parameters::{ConditionalOperator, ReadParameters};
-use crate::reply::{JsonArray, Reply, end_object};
+use crate::reply::{JsonArray, Reply};
 use crate::table_name::TableName;
 use crate::tables::INDEX_NAME;
 
@@ -307,10 +307,7 @@ impl Selection {
         if self.counts_only {
             return Reply::of(&summary);
         }
-        let mut json = vec![b'{'];
-        page.items.write_member(&mut json, "Items");
-        end_object(&mut json, &summary);
-        Reply::of_json(json)
+        Reply::of_array("Items", page.items, &summary)
     }
 }
 

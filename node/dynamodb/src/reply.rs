@@ -5,11 +5,13 @@ use http_body_util::{BodyExt, Full};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use quoit_gateway::{HttpResponse, holding};
+use quoit_items::Item;
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::capacity::ConsumedCapacity;
 use crate::context::Context;
-use crate::error::Error;
+use crate::error::{Error, Reason};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
@@ -34,6 +36,14 @@ impl Reply {
         Self::of_json(json)
     }
 
+    /// An object with an array under `name`, and with the members of `rest`.
+    pub(crate) fn of_array(name: &str, array: JsonArray, rest: &impl Serialize) -> Self {
+        let mut json = vec![b'{'];
+        array.write_member(&mut json, name);
+        end_object(&mut json, rest);
+        Self::of_json(json)
+    }
+
     pub(crate) fn of_json(json: impl Into<Bytes>) -> Self {
         Self { json: json.into(), memory: Vec::new() }
     }
@@ -49,6 +59,27 @@ impl Reply {
         }
         Ok(())
     }
+}
+
+/// The answer to a batch of statements, or to a transaction that reads.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Responses<'a> {
+    pub(crate) responses: Vec<Response<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) consumed_capacity: Vec<ConsumedCapacity<'a>>,
+}
+
+/// The result of one statement or action.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Response<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) table_name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) item: Option<Item>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<Reason>,
 }
 
 /// A JSON array of items inside an answer. Items are added one by one, because they take less memory as text.

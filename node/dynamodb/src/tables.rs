@@ -48,7 +48,7 @@ pub(crate) struct Catalog {
 
 /// A table with a schema, as the cluster record has it.
 #[derive(Debug, Clone, PartialEq)]
-struct StoredTable {
+pub(crate) struct StoredTable {
     id: TableId,
     schema: TableSchema,
     /// The decoded `schema.settings`.
@@ -95,14 +95,6 @@ impl Catalog {
             .filter(|(name, _)| name.len() >= TableName::BYTES_MIN)
     }
 
-    pub(crate) fn check_exists(
-        &self,
-        context: &Context<'_>,
-        name: &TableName,
-    ) -> Result<(), Error> {
-        self.table(context, name).map(drop)
-    }
-
     fn find(&self, name: &TableName) -> Result<Option<StoredTable>, Error> {
         let Some(table) = self.record.table(&name.in_record()) else { return Ok(None) };
         let schema = table.schema.as_deref().filter(|schema| schema.full_name == name.name());
@@ -113,7 +105,11 @@ impl Catalog {
         Ok(Some(StoredTable { id: table.id, schema, settings, tracking }))
     }
 
-    fn table(&self, context: &Context<'_>, name: &TableName) -> Result<StoredTable, Error> {
+    pub(crate) fn table(
+        &self,
+        context: &Context<'_>,
+        name: &TableName,
+    ) -> Result<StoredTable, Error> {
         let table = self.find(name)?.ok_or_else(|| not_found(name))?;
         context.used_table.get_or_init(|| name.in_record());
         Ok(table)

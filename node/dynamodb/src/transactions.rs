@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::items::{Change, Write};
 use crate::model::Constraint::{self, LengthAtLeast, LengthAtMost, Required};
 use crate::model::structure;
-use crate::reply::Reply;
+use crate::reply::{Reply, Response, Responses};
 use crate::table_set::TableSet;
 
 mod get;
@@ -45,21 +45,6 @@ pub(crate) struct Written<'a> {
     consumed_capacity: Vec<ConsumedCapacity<'a>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     item_collection_metrics: BTreeMap<&'a str, Vec<ItemCollectionMetrics>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Read<'a> {
-    responses: Vec<ItemResponse>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    consumed_capacity: Vec<ConsumedCapacity<'a>>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ItemResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    item: Option<Item>,
 }
 
 /// Makes all writes at one moment, or none. `tables` has the table of each write.
@@ -139,10 +124,10 @@ pub(crate) async fn read(
         let item = value.map(|value| Item::decode(&value.bytes)).transpose()?;
         add_read(costs.of(position), item.as_ref().map_or(0, Item::size_bytes));
         let item = item.map(|item| shown(position, item)).transpose()?.flatten();
-        responses.push(ItemResponse { item });
+        responses.push(Response { item, ..Response::default() });
     }
     let reports = costs.reports(capacity).map(|report| report.of_kind(false));
-    let mut reply = Reply::of(&Read { responses, consumed_capacity: reports.collect() });
+    let mut reply = Reply::of(&Responses { responses, consumed_capacity: reports.collect() });
     reply.reserve(context)?;
     Ok(reply)
 }

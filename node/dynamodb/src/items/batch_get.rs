@@ -45,7 +45,7 @@ structure! {
     }
 }
 
-pub(crate) struct BatchRead {
+struct BatchRead {
     parts: Vec<Part>,
     capacity: CapacityRequest,
 }
@@ -98,9 +98,7 @@ struct Unprocessed<'a> {
 }
 
 impl Request for BatchGetItem {
-    type Valid = BatchRead;
-
-    fn validate(self) -> Result<BatchRead, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let tables = present(self.tables);
         let count: usize = tables.values().flat_map(|part| &part.keys).map(Vec::len).sum();

@@ -56,7 +56,7 @@ structure! {
     }
 }
 
-pub(crate) struct BatchWrite {
+struct BatchWrite {
     parts: Vec<(TableName, Vec<Change>)>,
     capacity: CapacityRequest,
     collection: CollectionRequest,
@@ -81,9 +81,7 @@ struct Output<'a> {
 }
 
 impl Request for BatchWriteItem {
-    type Valid = BatchWrite;
-
-    fn validate(self) -> Result<BatchWrite, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let tables = present(self.tables);
         refuse_if! {

@@ -1,11 +1,11 @@
 //! The write of one item, whichever operation or statement asks for it. It becomes one [`Edit`], which the coordinator of the key evaluates.
 
-use quoit_client::{Edit, Edited, ItemRules, Key};
+use quoit_client::{CallAttempt, Edit, Edited, ItemRules, Key};
 use quoit_items::partiql::Returning;
 use quoit_items::{Action, Condition, Item, KeyError, Update};
 
 use crate::capacity::{CapacityRequest, Cost, write_units};
-use crate::context::ItemTable;
+use crate::context::{Context, ItemTable};
 use crate::error::{Error, Kind};
 use crate::table_name::TableName;
 
@@ -53,14 +53,26 @@ impl Write {
         table.check_paths(update.actions().iter().map(Action::path))
     }
 
-    /// The edit for a write outside of a transaction.
-    pub(crate) fn edit(&self, table: &ItemTable, capacity: &CapacityRequest) -> Edit {
+    /// Makes the write outside of a transaction. Returns the attributes that the request asks for, and the cost.
+    pub(crate) async fn make(
+        &self,
+        context: &Context<'_>,
+        table: &ItemTable,
+        key: &Key,
+        capacity: &CapacityRequest,
+        attempt: Option<CallAttempt>,
+    ) -> Result<(Option<Item>, Cost), Error> {
         let edit = self.with_condition(self.change.edit(table, capacity));
-        match self.returned {
+        let edit = match self.returned {
             None => edit,
             Some(Returning::AllOld | Returning::ModifiedOld) => edit.returning_old(),
             Some(Returning::AllNew | Returning::ModifiedNew) => edit.returning_new(),
-        }
+        };
+        let edited =
+            context.edit(table, key, edit, attempt).await.map_err(|it| self.failure(it))?;
+        let mut cost = Cost::default();
+        self.change.add_cost(table, capacity, &edited, &mut cost);
+        Ok((self.returned_attributes(edited), cost))
     }
 
     pub(crate) fn with_condition(&self, edit: Edit) -> Edit {
@@ -73,7 +85,7 @@ impl Write {
         }
     }
 
-    pub(crate) fn returned_attributes(&self, edited: Edited) -> Option<Item> {
+    fn returned_attributes(&self, edited: Edited) -> Option<Item> {
         let returned = self.returned?;
         let item = match returned {
             Returning::AllOld | Returning::ModifiedOld => edited.old,

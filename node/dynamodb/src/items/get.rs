@@ -24,7 +24,7 @@ structure! {
     }
 }
 
-pub(crate) struct ItemRead {
+struct ItemRead {
     table: TableName,
     key: Item,
     projection: Option<Projection>,
@@ -42,9 +42,7 @@ struct Output<'a> {
 }
 
 impl Request for GetItem {
-    type Valid = ItemRead;
-
-    fn validate(mut self) -> Result<ItemRead, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.table.take())?;
         model::check(&self)?;
         self.read.check_styles()?;

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::{Change, Write};
 use crate::capacity::{
-    CapacityRequest, CollectionRequest, ConsumedCapacity, Cost, ItemCollectionMetrics,
+    CapacityRequest, CollectionRequest, ConsumedCapacity, ItemCollectionMetrics,
 };
 use crate::context::Context;
 use crate::error::{Error, refuse_if};
@@ -58,7 +58,7 @@ structure! {
 }
 
 /// A valid request to write one item.
-pub(crate) struct ItemWrite {
+struct ItemWrite {
     write: Write,
     capacity: CapacityRequest,
     collection: CollectionRequest,
@@ -76,9 +76,7 @@ struct Output<'a> {
 }
 
 impl Request for PutItem {
-    type Valid = ItemWrite;
-
-    fn validate(mut self) -> Result<ItemWrite, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.table.take())?;
         model::check(&self)?;
         self.write.check_styles()?;
@@ -88,9 +86,7 @@ impl Request for PutItem {
 }
 
 impl Request for DeleteItem {
-    type Valid = ItemWrite;
-
-    fn validate(mut self) -> Result<ItemWrite, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.table.take())?;
         model::check(&self)?;
         self.write.check_styles()?;
@@ -100,9 +96,7 @@ impl Request for DeleteItem {
 }
 
 impl Request for UpdateItem {
-    type Valid = ItemWrite;
-
-    fn validate(mut self) -> Result<ItemWrite, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.table.take())?;
         model::check(&self)?;
         let given = &self.write.condition;
@@ -201,12 +195,11 @@ impl Operation for ItemWrite {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let Self { write, capacity, collection } = self;
         let table = context.writable(&write.table).await?;
-        let (key, mut cost) = (write.key(&table)?, Cost::default());
-        let edited =
-            context.edit(&table, &key, write.edit(&table, &capacity), context.attempt).await?;
-        write.change.add_cost(&table, &capacity, &edited, &mut cost);
+        let key = write.key(&table)?;
+        let (attributes, cost) =
+            write.make(context, &table, &key, &capacity, context.attempt).await?;
         Ok(Reply::of(&Output {
-            attributes: write.returned_attributes(edited),
+            attributes,
             consumed_capacity: capacity.report(&write.table, cost),
             item_collection_metrics: collection.report(&table, write.change.attributes()),
         }))

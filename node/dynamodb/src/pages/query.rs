@@ -28,7 +28,7 @@ structure! {
     }
 }
 
-pub(crate) struct PartitionRead {
+struct PartitionRead {
     key_condition: KeyCondition,
     is_descending: bool,
     has_legacy_filter: bool,
@@ -36,9 +36,7 @@ pub(crate) struct PartitionRead {
 }
 
 impl Request for Query {
-    type Valid = PartitionRead;
-
-    fn validate(mut self) -> Result<PartitionRead, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.page.table.take())?;
         model::check(&self)?;
         self.check_styles()?;

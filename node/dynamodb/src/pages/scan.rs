@@ -32,7 +32,7 @@ structure! {
     }
 }
 
-pub(crate) struct TableRead {
+struct TableRead {
     segment: Segment,
     selection: Selection,
 }
@@ -45,9 +45,7 @@ pub(super) struct Segment {
 }
 
 impl Request for Scan {
-    type Valid = TableRead;
-
-    fn validate(mut self) -> Result<TableRead, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_items(self.page.table.take())?;
         model::check(&self)?;
         self.check_styles()?;

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::index::ItemIndex;
 use crate::model::Constraint::{AtLeast, LengthAtLeast, LengthAtMost};
 use crate::model::structure;
-use crate::reply::{Reply, end_object};
+use crate::reply::Reply;
 use crate::table_name::TableName;
 
 /// Maximum number of single keys that are read before their turn.
@@ -124,10 +124,7 @@ impl SelectRead {
             last_evaluated_key: next.and_then(|next| next.start),
             consumed_capacity: selection.capacity.report(&selection.table, page.cost),
         };
-        let mut json = vec![b'{'];
-        page.items.write_member(&mut json, "Items");
-        end_object(&mut json, &summary);
-        Ok(Reply::of_json(json))
+        Ok(Reply::of_array("Items", page.items, &summary))
     }
 }
 

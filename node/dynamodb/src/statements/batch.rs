@@ -8,18 +8,17 @@ use std::collections::HashSet;
 use futures_util::future::join_all;
 use quoit_client::Key;
 use quoit_items::Item;
-use serde::Serialize;
 
 use super::{ItemSelect, ParameterizedStatement, Parsed};
 use crate::attempt;
-use crate::capacity::{CapacityRequest, ConsumedCapacity, Cost, read_units};
+use crate::capacity::{CapacityRequest, Cost, read_units};
 use crate::context::{Context, ItemTable};
-use crate::error::{Error, Reason, failure_of_all, refuse_if};
-use crate::items::{REPEATED_KEYS, Write};
+use crate::error::{Error, failure_of_all, refuse_if};
+use crate::items::{Found, REPEATED_KEYS, Write};
 use crate::model::Constraint::{LengthAtLeast, LengthAtMost, Required};
 use crate::model::{self, present, structure};
 use crate::operation::{Operation, Request};
-use crate::reply::Reply;
+use crate::reply::{Reply, Response, Responses};
 use crate::table_set::TableSet;
 
 const STATEMENTS_MAX: usize = 25;
@@ -38,7 +37,7 @@ structure! {
     }
 }
 
-pub(crate) struct StatementBatch {
+struct StatementBatch {
     /// The valid statements, each with whether it asks for a consistent read.
     statements: Vec<(Parsed, bool)>,
     /// For each statement of the request, why it is invalid.
@@ -61,29 +60,8 @@ enum Task {
 /// The item that a statement returns, and its cost.
 type Outcome = Result<(Option<Item>, Cost), Error>;
 
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Output<'a> {
-    responses: Vec<Response<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    consumed_capacity: Vec<ConsumedCapacity<'a>>,
-}
-
-#[derive(Default, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Response<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    table_name: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    item: Option<Item>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<Reason>,
-}
-
 impl Request for BatchExecuteStatement {
-    type Valid = StatementBatch;
-
-    fn validate(self) -> Result<StatementBatch, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let (mut statements, mut faults) = (Vec::new(), Vec::new());
         for BatchStatementRequest { is_consistent, statement } in present(self.statements) {
@@ -160,23 +138,13 @@ impl<'a> Step<'a> {
         let Self { table, key, task } = self;
         match task {
             Task::Read { select, is_consistent } => {
-                let item = table
-                    .0
-                    .get(key)
-                    .await?
-                    .single()
-                    .map(|it| Item::decode(&it.bytes))
-                    .transpose()?;
-                let units = read_units(item.as_ref().map_or(0, Item::size_bytes), is_consistent);
+                let Found { item, size_bytes } = Found::of(&table.0.get(key).await?, None)?;
+                let units = read_units(size_bytes, is_consistent);
                 Ok((item.map(|item| select.result(item)).transpose()?.flatten(), units.into()))
             }
             Task::Write(write) => {
                 let attempt = context.attempt.map(|batch| attempt::of_part(batch, position));
-                let edited = context.edit(table, &key, write.edit(table, capacity), attempt).await;
-                let (edited, mut cost) =
-                    (edited.map_err(|error| write.failure(error))?, Cost::default());
-                write.change.add_cost(table, capacity, &edited, &mut cost);
-                Ok((write.returned_attributes(edited), cost))
+                write.make(context, table, &key, capacity, attempt).await
             }
         }
     }
@@ -188,7 +156,7 @@ fn output<'a>(
     faults: Vec<Option<Error>>,
     outcomes: Vec<Outcome>,
     capacity: &CapacityRequest,
-) -> Output<'a> {
+) -> Responses<'a> {
     let (mut outcomes, mut costs) = (outcomes.into_iter().enumerate(), tables.costs());
     let response = |fault: Option<Error>| {
         if let Some(fault) = fault {
@@ -205,5 +173,5 @@ fn output<'a>(
         }
     };
     let responses = faults.into_iter().map(response).collect();
-    Output { responses, consumed_capacity: costs.reports(capacity).collect() }
+    Responses { responses, consumed_capacity: costs.reports(capacity).collect() }
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ParameterizedStatement, Parsed};
-use crate::capacity::{CapacityRequest, ConsumedCapacity, Cost};
+use crate::capacity::{CapacityRequest, ConsumedCapacity};
 use crate::context::Context;
 use crate::error::{Error, refuse_if};
 use crate::model::{self, structure};
@@ -22,7 +22,7 @@ structure! {
     }
 }
 
-pub(crate) struct SingleStatement {
+struct SingleStatement {
     task: Task,
     capacity: CapacityRequest,
 }
@@ -42,9 +42,7 @@ struct Output<'a> {
 }
 
 impl Request for ExecuteStatement {
-    type Valid = SingleStatement;
-
-    fn validate(mut self) -> Result<SingleStatement, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let parameters = self.statement.take_parameters()?;
         let json = serde_json::to_vec(&(&self.statement.text, &parameters));
@@ -71,13 +69,11 @@ impl Operation for SingleStatement {
             Task::Write(statement) => (statement, self.capacity),
         };
         let table = context.writable(&statement.table).await?;
-        let (write, mut cost) = (statement.into_write(&table)?, Cost::default());
-        let (key, edit) = (write.key(&table)?, write.edit(&table, &capacity));
-        let edited = context.edit(&table, &key, edit, context.attempt).await;
-        let edited = edited.map_err(|error| write.failure(error))?;
-        write.change.add_cost(&table, &capacity, &edited, &mut cost);
+        let write = statement.into_write(&table)?;
+        let key = write.key(&table)?;
+        let (item, cost) = write.make(context, &table, &key, &capacity, context.attempt).await?;
         Ok(Reply::of(&Output {
-            items: write.returned_attributes(edited).as_slice(),
+            items: item.as_slice(),
             consumed_capacity: capacity.report(&write.table, cost),
         }))
     }

@@ -22,7 +22,7 @@ structure! {
     }
 }
 
-pub(crate) struct StatementTransaction {
+struct StatementTransaction {
     statements: Vec<Parsed>,
     token: TokenRequest,
     capacity: CapacityRequest,
@@ -38,9 +38,7 @@ struct Output<'a> {
 }
 
 impl Request for ExecuteTransaction {
-    type Valid = StatementTransaction;
-
-    fn validate(self) -> Result<StatementTransaction, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let statements = all_of(present(self.statements).into_iter().map(parse))?;
         refuse_if! {

@@ -46,13 +46,13 @@ structure! {
     }
 }
 
-pub(crate) struct StreamList {
+struct StreamList {
     table: Option<TableName>,
     start: Option<StreamArn>,
     limit: usize,
 }
 
-pub(crate) struct StreamDescription {
+struct StreamDescription {
     arn: StreamArn,
     start: Option<String>,
     limit: usize,
@@ -61,9 +61,7 @@ pub(crate) struct StreamDescription {
 }
 
 impl Request for ListStreams {
-    type Valid = StreamList;
-
-    fn validate(mut self) -> Result<StreamList, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = self.table.take().map(|name| TableName::of_items(Some(name))).transpose()?;
         model::check(&self)?;
         let start = self.start.as_deref().map(StreamArn::parse).transpose()?;
@@ -77,7 +75,7 @@ impl Operation for StreamList {
             Some(name) => Catalog::for_reading(context, name).await?,
             None => Catalog::open(context, Need::Connect).await?,
         };
-        self.table.as_ref().map(|name| catalog.check_exists(context, name)).transpose()?;
+        self.table.as_ref().map(|name| catalog.table(context, name)).transpose()?;
         let start = self.start.as_ref().map(|start| (start.table.name(), start.label.as_str()));
         let mut streams = Vec::new();
         for (name, tracking) in catalog.readable_tables(context) {
@@ -103,9 +101,7 @@ impl Operation for StreamList {
 }
 
 impl Request for DescribeStream {
-    type Valid = StreamDescription;
-
-    fn validate(self) -> Result<StreamDescription, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         Ok(StreamDescription {
             arn: StreamArn::parse(&present(self.arn))?,

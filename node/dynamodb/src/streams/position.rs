@@ -32,7 +32,7 @@ structure! {
     }
 }
 
-pub(crate) struct Positioning {
+struct Positioning {
     arn: StreamArn,
     shard: String,
     place: Place,
@@ -49,9 +49,7 @@ enum Place {
 }
 
 impl Request for GetShardIterator {
-    type Valid = Positioning;
-
-    fn validate(self) -> Result<Positioning, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let (arn, kind) = (StreamArn::parse(&present(self.arn))?, present(self.kind));
         let (needs_number, needs_time) =

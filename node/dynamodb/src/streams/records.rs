@@ -17,7 +17,7 @@ use crate::error::{Error, Kind, refuse_if};
 use crate::model::Constraint::{AtLeast, AtMost, LengthAtLeast, LengthAtMost, Required};
 use crate::model::{self, present, structure};
 use crate::operation::{Operation, Request};
-use crate::reply::{JsonArray, Reply, end_object};
+use crate::reply::{JsonArray, Reply};
 use crate::tables::View;
 
 /// Maximum number of records in one answer.
@@ -39,7 +39,7 @@ structure! {
     }
 }
 
-pub(crate) struct ShardRead {
+struct ShardRead {
     iterator: ShardIterator,
     limit: u32,
 }
@@ -82,9 +82,7 @@ struct Modification {
 }
 
 impl Request for GetRecords {
-    type Valid = ShardRead;
-
-    fn validate(self) -> Result<ShardRead, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let iterator = ShardIterator::parse(&present(self.iterator))?;
         Ok(ShardRead { iterator, limit: self.limit.map_or(RECORDS_MAX, i32::unsigned_abs) })
@@ -107,15 +105,12 @@ impl Operation for ShardRead {
         let (view, keys) = (View::of(&stream.feed), stream.table.rules().keys);
         let format = Format { stream: &arn, view, keys, region: context.region() };
         let (records, has_ended) = self.read(&stream, &format).await?;
-        let mut json = vec![b'{'];
-        records.write_member(&mut json, "Records");
-        if has_ended {
-            json.push(b'}');
-        } else {
+        let mut rest = json!({});
+        if !has_ended {
             self.iterator.deadline_ms = context.now().0 + ITERATOR_LIFE_MS;
-            end_object(&mut json, &json!({ "NextShardIterator": self.iterator.to_string() }));
+            rest["NextShardIterator"] = self.iterator.to_string().into();
         }
-        Ok(Reply::of_json(json))
+        Ok(Reply::of_array("Records", records, &rest))
     }
 }
 

@@ -50,7 +50,7 @@ structure! {
     }
 }
 
-pub(crate) struct Creation {
+struct Creation {
     name: TableName,
     schema: TableSchema,
     settings: Settings,
@@ -59,9 +59,7 @@ pub(crate) struct Creation {
 }
 
 impl Request for CreateTable {
-    type Valid = Creation;
-
-    fn validate(mut self) -> Result<Creation, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let name = TableName::of_table(self.table.take())?;
         model::check(&self)?;
         let (attributes, keys) = (Attributes::new(present(self.attributes)), present(self.keys));
@@ -191,7 +189,8 @@ impl Operation for Creation {
         let record = audited(context, &name, create).await?;
         catalog.adopt(record).await;
         let table = catalog.table(context, &name)?;
-        Ok(Reply::of(&json!({ "TableDescription": describe(&table, &catalog.place(context)) })))
+        let description = describe(&table, context.region(), catalog.cluster());
+        Ok(Reply::of(&json!({ "TableDescription": description })))
     }
 }
 

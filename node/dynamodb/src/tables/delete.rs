@@ -24,7 +24,7 @@ structure! {
     }
 }
 
-pub(crate) struct Deletion(TableName);
+struct Deletion(TableName);
 
 /// The tables that the latest calls at this node have tried to delete. So a repeated call does not delete a new table with the
 /// same name.
@@ -32,9 +32,7 @@ pub(crate) struct Deletion(TableName);
 pub(crate) struct Deletions(Mutex<VecDeque<((u64, u64), TableId)>>);
 
 impl Request for DeleteTable {
-    type Valid = Deletion;
-
-    fn validate(self) -> Result<Deletion, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         TableName::of_table(self.table).map(Deletion)
     }
 }
@@ -76,7 +74,7 @@ impl Deletion {
             Err(TableChangeError::UnknownTable { .. }) => return if_absent(),
             Err(error) => return Err(error.into()),
         }
-        Ok(describe_deleted(&table, &catalog.place(context)))
+        Ok(describe_deleted(&table, context.region(), catalog.cluster()))
     }
 }
 

@@ -34,14 +34,12 @@ structure! {
     }
 }
 
-pub(crate) struct TableDescription(TableName);
+struct TableDescription(TableName);
 
-pub(crate) struct BackupsDescription(TableName);
+struct BackupsDescription(TableName);
 
 impl Request for DescribeTable {
-    type Valid = TableDescription;
-
-    fn validate(self) -> Result<TableDescription, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         TableName::of_table(self.table).map(TableDescription)
     }
 }
@@ -55,9 +53,7 @@ impl Operation for TableDescription {
 }
 
 impl Request for DescribeContinuousBackups {
-    type Valid = BackupsDescription;
-
-    fn validate(self) -> Result<BackupsDescription, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         TableName::of_items(self.table).map(BackupsDescription)
     }
 }
@@ -77,9 +73,7 @@ impl Operation for BackupsDescription {
 }
 
 impl Request for ListTables {
-    type Valid = Self;
-
-    fn validate(self) -> Result<Self, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self).map(|()| self)
     }
 }

@@ -14,17 +14,7 @@ use crate::table_name::arn;
 /// The warm throughput that AWS reports for a new table with `PAY_PER_REQUEST`.
 const WARM_ON_DEMAND: Units = Units { read: Some(12_000), write: Some(4_000) };
 
-/// Where a table is, for its ARN and its id.
-pub(super) struct Place<'a> {
-    pub(super) region: &'a str,
-    pub(super) cluster: ClusterId,
-}
-
 impl Catalog {
-    pub(super) fn place<'a>(&self, context: &'a Context<'_>) -> Place<'a> {
-        Place { region: context.region(), cluster: self.record.cluster }
-    }
-
     /// The description of a table with its present size. The size is 0 if none of the table's replicas answers: programs
     /// wait for a table by this description, so it must not fail for that.
     pub(super) async fn describe_with_size(
@@ -32,7 +22,7 @@ impl Catalog {
         context: &Context<'_>,
         table: &StoredTable,
     ) -> Value {
-        let mut description = describe(table, &self.place(context));
+        let mut description = describe(table, context.region(), self.cluster());
         let Some(definition) = self.record.table_by_id(table.id) else { return description };
         let (size, of_indexes) =
             context.requester.table_and_index_sizes(&self.client, definition).await;
@@ -50,9 +40,9 @@ impl Catalog {
 }
 
 /// The description of a table without items.
-pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
+pub(super) fn describe(table: &StoredTable, region: &str, cluster: ClusterId) -> Value {
     let StoredTable { schema, settings, .. } = table;
-    let arn = arn(place.region, place.cluster, &schema.full_name);
+    let arn = arn(region, cluster, &schema.full_name);
     let mut attributes = key_attributes(schema, table.indexes().iter().map(|it| &it.definition));
     let position = |name: &String| settings.attributes.iter().position(|known| known == name);
     attributes.sort_by_key(|key| position(&key.name).unwrap_or(usize::MAX));
@@ -74,7 +64,7 @@ pub(super) fn describe(table: &StoredTable, place: &Place<'_>) -> Value {
     let mut description = json!({
         "TableName": schema.full_name,
         "TableArn": arn,
-        "TableId": uuid(table, place),
+        "TableId": uuid(table, cluster),
         "TableStatus": if is_updating(table) { "UPDATING" } else { "ACTIVE" },
         "CreationDateTime": seconds(settings.created_ms),
         "AttributeDefinitions": attributes.into_iter().map(attribute).collect::<Vec<_>>(),
@@ -107,8 +97,8 @@ fn is_updating(table: &StoredTable) -> bool {
 }
 
 /// The description in the answer to DeleteTable, from which AWS leaves out the definitions.
-pub(super) fn describe_deleted(table: &StoredTable, place: &Place<'_>) -> Value {
-    let mut description = describe(table, place);
+pub(super) fn describe_deleted(table: &StoredTable, region: &str, cluster: ClusterId) -> Value {
+    let mut description = describe(table, region, cluster);
     description["TableStatus"] = "DELETING".into();
     for member in [
         "CreationDateTime",
@@ -197,8 +187,8 @@ fn add_throughput(description: &mut Value, throughput: &Throughput) {
 }
 
 /// An id in the form of a UUID. A new table with the same name has another one.
-fn uuid(table: &StoredTable, place: &Place<'_>) -> String {
-    let seed = [place.cluster.0, table.id.0.into()].map(u128::to_le_bytes);
+fn uuid(table: &StoredTable, cluster: ClusterId) -> String {
+    let seed = [cluster.0, table.id.0.into()].map(u128::to_le_bytes);
     let mut digits = format!("{:032x}", xxh3_128(seed.as_flattened()));
     // The version and the variant of a random UUID.
     digits.replace_range(12..13, "4");

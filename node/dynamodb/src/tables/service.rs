@@ -23,9 +23,7 @@ structure! {
 }
 
 impl Request for DescribeLimits {
-    type Valid = Self;
-
-    fn validate(self) -> Result<Self, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         Ok(self)
     }
 }
@@ -43,9 +41,7 @@ impl Operation for DescribeLimits {
 }
 
 impl Request for DescribeEndpoints {
-    type Valid = Self;
-
-    fn validate(self) -> Result<Self, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         Ok(self)
     }
 }

@@ -42,18 +42,16 @@ structure! {
     }
 }
 
-pub(crate) struct Tagging {
+struct Tagging {
     table: TableName,
     added: BTreeMap<String, String>,
     removed: Vec<String>,
 }
 
-pub(crate) struct TagList(TableName);
+struct TagList(TableName);
 
 impl Request for TagResource {
-    type Valid = Tagging;
-
-    fn validate(mut self) -> Result<Tagging, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_arn(self.arn.take())?;
         model::check(&self)?;
         let added = check(present(self.tags))?;
@@ -65,9 +63,7 @@ impl Request for TagResource {
 }
 
 impl Request for UntagResource {
-    type Valid = Tagging;
-
-    fn validate(mut self) -> Result<Tagging, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_arn(self.arn.take())?;
         model::check(&self)?;
         let removed = present(self.keys);
@@ -95,9 +91,7 @@ impl Operation for Tagging {
 }
 
 impl Request for ListTagsOfResource {
-    type Valid = TagList;
-
-    fn validate(self) -> Result<TagList, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         TableName::of_arn(self.arn).map(TagList)
     }
 }

@@ -43,18 +43,16 @@ structure! {
     }
 }
 
-pub(crate) struct ExpiryChange {
+struct ExpiryChange {
     table: TableName,
     is_enabled: bool,
     attribute: String,
 }
 
-pub(crate) struct ExpiryDescription(TableName);
+struct ExpiryDescription(TableName);
 
 impl Request for UpdateTimeToLive {
-    type Valid = ExpiryChange;
-
-    fn validate(mut self) -> Result<ExpiryChange, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let table = TableName::of_table(self.table.take())?;
         model::check(&self)?;
         let TimeToLiveSpecification { is_enabled, attribute } = present(self.specification);
@@ -92,9 +90,7 @@ impl ExpiryChange {
 }
 
 impl Request for DescribeTimeToLive {
-    type Valid = ExpiryDescription;
-
-    fn validate(self) -> Result<ExpiryDescription, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         TableName::of_table(self.table).map(ExpiryDescription)
     }
 }

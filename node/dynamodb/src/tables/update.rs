@@ -59,7 +59,7 @@ structure! {
     }
 }
 
-pub(crate) struct Alteration {
+struct Alteration {
     name: TableName,
     options: TableParameters,
     indexes: Vec<IndexChange>,
@@ -72,9 +72,7 @@ enum IndexChange {
 }
 
 impl Request for UpdateTable {
-    type Valid = Alteration;
-
-    fn validate(mut self) -> Result<Alteration, Error> {
+    fn validate(mut self) -> Result<impl Operation, Error> {
         let name = TableName::of_table(self.table.take())?;
         model::check(&self)?;
         let (options, indexes) = (self.options, self.indexes.unwrap_or_default());

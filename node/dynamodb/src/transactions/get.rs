@@ -39,7 +39,7 @@ structure! {
     }
 }
 
-pub(crate) struct ReadTransaction {
+struct ReadTransaction {
     reads: Vec<Read>,
     capacity: CapacityRequest,
 }
@@ -51,9 +51,7 @@ struct Read {
 }
 
 impl Request for TransactGetItems {
-    type Valid = ReadTransaction;
-
-    fn validate(self) -> Result<ReadTransaction, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let reads = present(self.actions).into_iter().map(|action| present(action.get).into_read());
         Ok(ReadTransaction { reads: reads.collect::<Result<_, _>>()?, capacity: self.capacity })

@@ -79,7 +79,7 @@ structure! {
     }
 }
 
-pub(crate) struct WriteTransaction {
+struct WriteTransaction {
     writes: Vec<Write>,
     token: TokenRequest,
     capacity: CapacityRequest,
@@ -87,9 +87,7 @@ pub(crate) struct WriteTransaction {
 }
 
 impl Request for TransactWriteItems {
-    type Valid = WriteTransaction;
-
-    fn validate(self) -> Result<WriteTransaction, Error> {
+    fn validate(self) -> Result<impl Operation, Error> {
         model::check(&self)?;
         let Self { actions, token, capacity, collection } = self;
         let writes = present(actions).into_iter().map(TransactWriteItem::into_write);
