@@ -207,8 +207,7 @@ impl CaError {
             | Self::UsedId(_)
             | Self::Client(CommandError::BadInput(_))
             | Self::OtherCluster => true,
-            Self::Members(MembersError::Directory { .. })
-            | Self::Client(_)
+            Self::Client(_)
             | Self::NoRecord
             | Self::NotInForce(_)
             | Self::Runtime(_)

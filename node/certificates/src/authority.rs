@@ -56,7 +56,7 @@ pub use shown::{Description, show};
 pub use subject::Subject;
 
 use crate::toml_text::address_list;
-use file::{read, write_new};
+use file::{read, unusable, write_new};
 use parsed::hex;
 
 /// File name of the authority's certificate.
@@ -196,7 +196,12 @@ impl Issued {
     fn write_for(&self, directory: &Path, stem: &str, key_mode: u32) -> Result<(), AuthorityError> {
         let certificate = directory.join(format!("{stem}.pem"));
         let key = directory.join(format!("{stem}.key"));
-        write_pair(&certificate, &self.certificate_pem, &key, &self.key_pem, key_mode)
+        if let Some(path) = [&certificate, &key].into_iter().find(|path| path.exists()) {
+            return Err(AuthorityError::Exists(path.clone()));
+        }
+        // The certificate is written last: if it exists, so does its key.
+        write_new(&key, &self.key_pem, key_mode)?;
+        write_new(&certificate, &self.certificate_pem, 0o644)
     }
 }
 
@@ -232,13 +237,8 @@ impl Authority {
         let mut params = authority_params(cluster, &common_name)?;
         (params.not_before, params.not_after) = validity(days, now)?;
         let certificate_pem = params.self_signed(&key)?.pem();
-        write_pair(
-            &directory.join(AUTHORITY_CERTIFICATE),
-            &certificate_pem,
-            &directory.join(AUTHORITY_KEY),
-            &key.serialize_pem(),
-            OWNER_ONLY,
-        )?;
+        let own = Issued { certificate_pem: certificate_pem.clone(), key_pem: key.serialize_pem() };
+        own.write(directory, "authority")?;
         Ok(Self { cluster, common_name, certificate_pem, key })
     }
 
@@ -257,18 +257,13 @@ impl Authority {
         };
         let certificate_pem = read(&certificate_path)?;
         let key_pem = read(&key_path)?;
-        let unusable = |path: &Path, message: String| AuthorityError::Unusable {
-            path: path.to_owned(),
-            message,
-        };
-        let cluster = check::cluster_of_authority(&certificate_pem)
-            .map_err(|message| unusable(&certificate_path, message))?;
-        let parsed = Parsed::read_pem(certificate_pem.as_bytes())
-            .map_err(|message| unusable(&certificate_path, message))?;
+        let cluster =
+            check::cluster_of_authority(&certificate_pem).map_err(unusable(&certificate_path))?;
+        let parsed =
+            Parsed::read_pem(certificate_pem.as_bytes()).map_err(unusable(&certificate_path))?;
         let key =
-            KeyPair::from_pem(&key_pem).map_err(|error| unusable(&key_path, error.to_string()))?;
-        check::keys_match(&certificate_pem, &key_pem)
-            .map_err(|message| unusable(&key_path, message))?;
+            KeyPair::from_pem(&key_pem).map_err(|error| unusable(&key_path)(error.to_string()))?;
+        check::keys_match(&certificate_pem, &key_pem).map_err(unusable(&key_path))?;
         let common_name = parsed[0].subject.clone();
         Ok(Self { cluster, common_name, certificate_pem, key })
     }
@@ -335,7 +330,8 @@ impl Authority {
         now: SystemTime,
         key: &impl PublicKeyData,
     ) -> Result<(String, String), AuthorityError> {
-        let (number, serial) = renewal::draw_serial()?;
+        let number = serial_number(&random::<16>()?);
+        let serial = hex(number.as_ref());
         Ok((self.sign_as(subject, validity(days, now)?, number, key)?, serial))
     }
 
@@ -409,40 +405,31 @@ fn validity(
     if days == 0 || days > DAYS_MAX {
         return Err(AuthorityError::Validity(days));
     }
-    let now = now.duration_since(UNIX_EPOCH).map_err(|_| AuthorityError::Clock)?;
-    let date = |seconds: u64| {
-        i64::try_from(seconds)
-            .ok()
-            .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok())
-            .ok_or(AuthorityError::Clock)
-    };
-    let length = u64::from(days) * SECONDS_PER_DAY;
-    Ok((
-        date(now.saturating_sub(BACKDATED).as_secs())?,
-        date(now.as_secs().saturating_add(length))?,
-    ))
+    let now = since_1970(now)?;
+    let length = Duration::from_secs(u64::from(days) * SECONDS_PER_DAY);
+    Ok((date_time(now.saturating_sub(BACKDATED))?, date_time(now.saturating_add(length))?))
+}
+
+fn since_1970(time: SystemTime) -> Result<Duration, AuthorityError> {
+    time.duration_since(UNIX_EPOCH).map_err(|_| AuthorityError::Clock)
+}
+
+/// A time since 1970 as certificates have it: to the second.
+fn date_time(time: Duration) -> Result<OffsetDateTime, AuthorityError> {
+    let seconds = i64::try_from(time.as_secs()).map_err(|_| AuthorityError::Clock)?;
+    OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| AuthorityError::Clock)
+}
+
+/// A serial number from the first 16 of these bytes. Its first byte is such that DER encodes the number as positive,
+/// without leading zeros.
+fn serial_number(bytes: &[u8]) -> SerialNumber {
+    let mut bytes = bytes[..16].to_vec();
+    bytes[0] = bytes[0] & 0x7f | 0x40;
+    bytes.into()
 }
 
 fn random<const BYTES: usize>() -> Result<[u8; BYTES], AuthorityError> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes).map_err(|error| AuthorityError::Making(error.to_string()))?;
     Ok(bytes)
-}
-
-/// Writes a certificate and its key, or neither if one of the files exists. The certificate is written last: if it
-/// exists, so does its key.
-fn write_pair(
-    certificate: &Path,
-    certificate_pem: &str,
-    key: &Path,
-    key_pem: &str,
-    key_mode: u32,
-) -> Result<(), AuthorityError> {
-    for path in [certificate, key] {
-        if path.exists() {
-            return Err(AuthorityError::Exists(path.to_owned()));
-        }
-    }
-    write_new(key, key_pem, key_mode)?;
-    write_new(certificate, certificate_pem, 0o644)
 }

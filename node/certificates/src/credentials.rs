@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quoit_ring::{ClusterId, NodeId, NodeName};
 
-use crate::authority::file::read;
+use crate::authority::file::{read, unusable};
 use crate::authority::{AuthorityError, Subject, check, date};
 
 /// `[tls]`: where the node's credentials come from.
@@ -55,7 +55,7 @@ pub struct TlsSettings {
 /// Why other nodes would refuse this node's credentials. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// A file cannot be read.
+    /// A file cannot be read, or does not contain what its setting is for. Put the right file there.
     #[error(transparent)]
     File(#[from] AuthorityError),
     /// A file does not exist. Put it there, or correct the setting.
@@ -65,14 +65,6 @@ pub enum CheckError {
         path: PathBuf,
         /// The configured node.
         node: NodeId,
-    },
-    /// A file does not contain what its setting is for. Put the right file there.
-    #[error("{} cannot be used: {message}", path.display())]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong with the file.
-        message: String,
     },
     /// The certificate is the right one, but by this host's clock it is not valid yet. Try again later; if the clock
     /// is wrong, set it.
@@ -139,23 +131,15 @@ pub fn check_credentials(
     let authority_pem = read(&tls.authority)?;
     let certificate_pem = read(&tls.certificate)?;
     let key_pem = read(&tls.key)?;
-    let unusable = |path: &Path, message| CheckError::Unusable { path: path.to_owned(), message };
-    let found = check::cluster_of_authority(&authority_pem)
-        .map_err(|message| unusable(&tls.authority, message))?;
+    let found = check::cluster_of_authority(&authority_pem).map_err(unusable(&tls.authority))?;
     if found != cluster {
         let message = format!("it is the authority of cluster {found}, not of {cluster}");
-        return Err(unusable(&tls.authority, message));
+        return Err(unusable(&tls.authority)(message).into());
     }
-    let Err(message) = prove(
-        tls,
-        [&authority_pem, &certificate_pem, &key_pem],
-        &Subject::Node(node).names(cluster),
-        now,
-    )?
-    else {
-        return Ok(());
-    };
-    Err(CheckError::NotProven { path: tls.certificate.clone(), node, cluster, message })
+    let names = Subject::Node(node).names(cluster);
+    let proof = prove(tls, [&authority_pem, &certificate_pem, &key_pem], &names, now)?;
+    let path = tls.certificate.clone();
+    proof.map_err(|message| CheckError::NotProven { path, node, cluster, message })
 }
 
 /// Checks that the files of an outside issuer prove that a node is called `name`. Its authority need not name the cluster.
@@ -186,8 +170,7 @@ fn prove(
     names: &[String],
     now: Duration,
 ) -> Result<Result<(), String>, CheckError> {
-    check::keys_match(certificate_pem, key_pem)
-        .map_err(|message| CheckError::Unusable { path: tls.key.clone(), message })?;
+    check::keys_match(certificate_pem, key_pem).map_err(unusable(&tls.key))?;
     let prove = |at| check::prove(authority_pem, certificate_pem, names, at);
     let Err(message) = prove(now) else { return Ok(Ok(())) };
     // "Not yet valid" is reported only if nothing else is wrong with the certificate: systemd then tries again.

@@ -11,6 +11,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
+use super::file::unusable;
+use super::parsed::certificates;
 use super::{AuthorityError, Parsed, read};
 
 /// When the first certificate in a PEM text becomes valid, as the time since 1970.
@@ -24,8 +26,7 @@ pub(crate) fn valid_from(certificate_pem: &str) -> Option<Duration> {
 /// # Errors
 /// [`AuthorityError::Unusable`], or that the file cannot be read.
 pub fn cluster_of(path: &Path) -> Result<ClusterId, AuthorityError> {
-    cluster_of_authority(&read(path)?)
-        .map_err(|message| AuthorityError::Unusable { path: path.to_owned(), message })
+    cluster_of_authority(&read(path)?).map_err(unusable(path))
 }
 
 /// Checks that one of the authorities signed a node's certificate, and that the certificate is valid for all of the
@@ -144,17 +145,6 @@ pub(crate) fn keys_match(certificate_pem: &str, key_pem: &str) -> Result<(), Str
         }
         Err(error) => Err(error.to_string()),
     }
-}
-
-/// The certificates in a PEM text. A text without any is an error.
-fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
-        .collect::<Result<_, _>>()
-        .map_err(|error| format!("it is not in PEM format ({error})"))?;
-    if all.is_empty() {
-        return Err("it holds no certificate in PEM format".to_owned());
-    }
-    Ok(all)
 }
 
 fn in_words(error: webpki::Error) -> String {

@@ -5,7 +5,7 @@
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::{AuthorityError, SharedSecret};
 
@@ -45,9 +45,7 @@ pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Author
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(DIRECTORY_MODE).create(directory).map_err(failed)?;
     }
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{}.new", std::process::id()));
-    let temporary = Path::new(&temporary);
+    let temporary = &temporary_path(path);
     let written = write_synced(temporary, text, mode)
         // Unlike a rename, a hard link fails if the name exists.
         .and_then(|()| fs::hard_link(temporary, path));
@@ -58,23 +56,32 @@ pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> Result<(), Author
 
 /// Writes a file, and replaces an existing one in one step.
 pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), AuthorityError> {
-    let failed = |source: io::Error| AuthorityError::File {
-        action: "written",
-        path: path.to_owned(),
-        source,
-    };
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{}.new", std::process::id()));
-    let temporary = Path::new(&temporary);
+    let temporary = &temporary_path(path);
     let written = write_synced(temporary, text, mode).and_then(|()| fs::rename(temporary, path));
     if written.is_err() {
         let _ = fs::remove_file(temporary);
     }
-    written.map_err(failed)
+    written.map_err(cannot_be("written", path))
+}
+
+fn temporary_path(path: &Path) -> PathBuf {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.new", std::process::id()));
+    temporary.into()
 }
 
 fn write_synced(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
+}
+
+/// Turns an error of the system into that of a file. `action` is a participle.
+pub(super) fn cannot_be(action: &'static str, path: &Path) -> impl Fn(io::Error) -> AuthorityError {
+    move |source| AuthorityError::File { action, path: path.to_owned(), source }
+}
+
+/// Turns a message about the content of a file into an error.
+pub(crate) fn unusable(path: &Path) -> impl Fn(String) -> AuthorityError {
+    |message| AuthorityError::Unusable { path: path.to_owned(), message }
 }

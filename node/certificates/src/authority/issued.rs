@@ -13,6 +13,7 @@ use quoit_ring::layout::Staged;
 use quoit_ring::{ClusterRecord, NodeId};
 
 use super::AuthorityError;
+use super::file::{cannot_be, unusable};
 
 /// File name of the list, in the authority's directory.
 pub const ISSUED: &str = "issued";
@@ -52,14 +53,8 @@ impl IssuedIds {
         if whole.len() < text.len() {
             file.set_len(whole.len() as u64).map_err(failed)?;
         }
-        let mut ids = BTreeSet::new();
-        for line in whole.lines() {
-            let id = line.parse::<NodeId>().map_err(|error| AuthorityError::Unusable {
-                path: path.clone(),
-                message: error.to_string(),
-            })?;
-            ids.insert(id);
-        }
+        let ids: Result<_, _> = whole.lines().map(str::parse::<NodeId>).collect();
+        let ids = ids.map_err(|error| unusable(&path)(error.to_string()))?;
         Ok(Self { path, file, ids })
     }
 
@@ -83,11 +78,7 @@ impl IssuedIds {
             return Ok(());
         }
         let written = self.file.write_all(format!("{node}\n").as_bytes());
-        written.and_then(|()| self.file.sync_all()).map_err(|source| AuthorityError::File {
-            action: "written",
-            path: self.path.clone(),
-            source,
-        })
+        written.and_then(|()| self.file.sync_all()).map_err(cannot_be("written", &self.path))
     }
 }
 

@@ -18,11 +18,10 @@ use std::time::SystemTime;
 
 use quoit_ring::{Address, ClusterId, NodeId};
 
-use super::file::{read, write_new};
+use super::file::{cannot_be, read};
 use super::{
     AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, AuthorityError,
-    CLIENT_CONFIGURATION, LEAF_DAYS, OWNER_ONLY, Subject, client_configuration, hand_out_secret,
-    note_issued,
+    CLIENT_CONFIGURATION, LEAF_DAYS, OWNER_ONLY, Subject, hand_out_secret, note_issued,
 };
 
 /// Name of the authority's directory.
@@ -59,14 +58,6 @@ pub enum MembersError {
         /// The directory with all certificates.
         directory: PathBuf,
     },
-    /// A directory cannot be created.
-    #[error("{} cannot be made", path.display())]
-    Directory {
-        /// The directory.
-        path: PathBuf,
-        /// The system's error.
-        source: io::Error,
-    },
 }
 
 /// Creates what is missing: the authority, the certificates of `members`, and the certificate of one client.
@@ -99,10 +90,8 @@ pub fn prepare_members(
     make_directory(&place, 0o700)?;
     if issue(&authority, &Subject::admin(), &place, "client", OWNER_ONLY, now)? {
         let addresses: Vec<_> = members.iter().map(|(_, address)| address).collect();
-        let text = client_configuration(authority.cluster(), &addresses);
-        let path = place.join(CLIENT_CONFIGURATION);
-        if !path.exists() {
-            write_new(&path, &text, 0o644)?;
+        if !place.join(CLIENT_CONFIGURATION).exists() {
+            authority.write_client_configuration(&place, &addresses)?;
         }
         made.push(place);
     }
@@ -148,10 +137,10 @@ fn issue(
     Ok(is_missing)
 }
 
-fn make_directory(path: &Path, mode: u32) -> Result<(), MembersError> {
+fn make_directory(path: &Path, mode: u32) -> Result<(), AuthorityError> {
     match fs::DirBuilder::new().mode(mode).create(path) {
         Err(source) if source.kind() != io::ErrorKind::AlreadyExists => {
-            Err(MembersError::Directory { path: path.to_owned(), source })
+            Err(cannot_be("made", path)(source))
         }
         _ => Ok(()),
     }

@@ -66,13 +66,7 @@ impl Parsed {
 
     /// All certificates in a PEM text. A text without any is an error.
     pub fn read_pem(pem: &[u8]) -> Result<Vec<Self>, String> {
-        let all: Vec<_> = CertificateDer::pem_slice_iter(pem)
-            .collect::<Result<_, _>>()
-            .map_err(|error| format!("it is not in PEM format ({error})"))?;
-        if all.is_empty() {
-            return Err("it holds no certificate in PEM format".to_owned());
-        }
-        all.iter().map(Self::read).collect()
+        certificates(pem)?.iter().map(Self::read).collect()
     }
 
     /// The public key. Only P-256 keys, the kind that this program creates, are supported.
@@ -124,6 +118,17 @@ impl ParsedList {
             revoked: revoked.collect(),
         })
     }
+}
+
+/// The certificates in a PEM text. A text without any is an error.
+pub(super) fn certificates(pem: impl AsRef<[u8]>) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_ref())
+        .collect::<Result<_, _>>()
+        .map_err(|error| format!("it is not in PEM format ({error})"))?;
+    if all.is_empty() {
+        return Err("it holds no certificate in PEM format".to_owned());
+    }
+    Ok(all)
 }
 
 fn moment(timestamp: i64) -> SystemTime {

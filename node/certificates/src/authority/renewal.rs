@@ -16,8 +16,11 @@ use quoit_ring::access::{Revocation, SERIAL_BYTES_MAX};
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 
 use super::file::{read, replace};
-use super::parsed::{Parsed, ParsedList, hex};
-use super::{AUTHORITY_CERTIFICATE, Authority, AuthorityError, DAYS_MAX, Subject, check, validity};
+use super::parsed::{Parsed, ParsedList};
+use super::{
+    AUTHORITY_CERTIFICATE, Authority, AuthorityError, DAYS_MAX, Subject, check, date_time,
+    since_1970, validity,
+};
 use crate::bearer::bearer;
 
 /// File name of the list of revoked certificates.
@@ -50,16 +53,8 @@ impl Authority {
         days: u32,
         now: SystemTime,
     ) -> Result<Renewed, AuthorityError> {
-        let pem = read(path)?;
-        let not_issued =
-            |message: String| AuthorityError::NotIssued { path: path.to_owned(), message };
-        let parsed = first(&pem).map_err(not_issued)?;
-        let trusted = read(&former.join(AUTHORITY_CERTIFICATE))?;
-        // Check the signature at the beginning of the validity: an expired certificate can be renewed too.
-        let valid_then = parsed.not_before + Duration::from_secs(1);
-        let valid_then =
-            valid_then.duration_since(UNIX_EPOCH).map_err(|_| AuthorityError::Clock)?;
-        check::is_issued(&trusted, &pem, valid_then).map_err(not_issued)?;
+        let parsed = read_issued(path, || read(&former.join(AUTHORITY_CERTIFICATE)))?;
+        let not_issued = &not_issued(path);
         if revoked(former)?.0.iter().any(|(serial, _)| *serial == parsed.serial) {
             return Err(not_issued("it is revoked".to_owned()));
         }
@@ -92,22 +87,20 @@ impl Authority {
             return Err(AuthorityError::Making(format!("a list holds at most {REVOKED_MAX}")));
         }
         let (_, next_update) = validity(DAYS_MAX, now)?;
-        let (_, this_update) = validity(1, now)?;
         let revoked_certs = list.iter().map(|(serial, at)| {
-            let (_, tomorrow) = validity(1, *at)?;
             Ok(RevokedCertParams {
                 serial_number: SerialNumber::from(serial.clone()),
-                revocation_time: tomorrow - time::Duration::days(1),
+                revocation_time: date_time(since_1970(*at)?)?,
                 reason_code: None,
                 invalidity_date: None,
             })
         });
-        let seconds = now.duration_since(UNIX_EPOCH).map_err(|_| AuthorityError::Clock)?.as_secs();
+        let now = since_1970(now)?;
         let params = CertificateRevocationListParams {
-            this_update: this_update - time::Duration::days(1),
+            this_update: date_time(now)?,
             next_update,
             // The greater number is the newer list, also if two lists are made within a second.
-            crl_number: SerialNumber::from(seconds.max(number.saturating_add(1))),
+            crl_number: SerialNumber::from(now.as_secs().max(number.saturating_add(1))),
             issuing_distribution_point: None,
             revoked_certs: revoked_certs.collect::<Result<_, AuthorityError>>()?,
             key_identifier_method: KeyIdMethod::Sha256,
@@ -127,16 +120,9 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError::NotIssued`] if another authority signed the certificate.
     pub fn revocation_of(&self, path: &Path) -> Result<(Subject, Revocation), AuthorityError> {
-        let pem = read(path)?;
-        let not_issued =
-            |message: String| AuthorityError::NotIssued { path: path.to_owned(), message };
-        let parsed = first(&pem).map_err(not_issued)?;
-        let valid_then = (parsed.not_before + Duration::from_secs(1))
-            .duration_since(UNIX_EPOCH)
-            .map_err(|_| AuthorityError::Clock)?;
-        check::is_issued(&self.certificate_pem, &pem, valid_then).map_err(not_issued)?;
-        let subject =
-            bearer(&parsed.der, self.cluster).map_err(|error| not_issued(error.to_string()))?;
+        let parsed = read_issued(path, || Ok(self.certificate_pem.clone()))?;
+        let subject = bearer(&parsed.der, self.cluster)
+            .map_err(|error| not_issued(path)(error.to_string()))?;
         let expires = parsed.not_after.duration_since(UNIX_EPOCH).ok();
         let expires = expires.and_then(|since| since.as_millis().try_into().ok()).map(WallTime);
         Ok((subject.into(), Revocation { issuer: parsed.issuer, serial: parsed.serial, expires }))
@@ -185,15 +171,19 @@ fn revoked(directory: &Path) -> Result<(Vec<Revoked>, u64), AuthorityError> {
     Ok((lists.into_iter().flat_map(|list| list.revoked).collect(), number))
 }
 
-/// The first certificate in a PEM text.
-fn first(pem: &str) -> Result<Parsed, String> {
-    Parsed::read_pem(pem.as_bytes()).map(|mut all| all.swap_remove(0))
+/// The first certificate in a file. One of the authorities in the PEM text of `trusted` must have signed it.
+fn read_issued(
+    path: &Path,
+    trusted: impl FnOnce() -> Result<String, AuthorityError>,
+) -> Result<Parsed, AuthorityError> {
+    let pem = read(path)?;
+    let parsed = Parsed::read_pem(pem.as_bytes()).map_err(not_issued(path))?.swap_remove(0);
+    // Check the signature at the beginning of the validity: an expired certificate can be renewed and revoked too.
+    let valid_then = parsed.not_before + Duration::from_secs(1);
+    check::is_issued(&trusted()?, &pem, since_1970(valid_then)?).map_err(not_issued(path))?;
+    Ok(parsed)
 }
 
-/// A random serial number of 16 bytes, also as hexadecimal digits. The first byte is such that DER encodes the number
-/// as positive, without leading zeros.
-pub(super) fn draw_serial() -> Result<(SerialNumber, String), AuthorityError> {
-    let mut bytes = super::random::<16>()?;
-    bytes[0] = bytes[0] & 0x7f | 0x40;
-    Ok((SerialNumber::from(bytes.to_vec()), hex(&bytes)))
+fn not_issued(path: &Path) -> impl Fn(String) -> AuthorityError {
+    |message| AuthorityError::NotIssued { path: path.to_owned(), message }
 }

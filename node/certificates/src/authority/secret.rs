@@ -70,15 +70,19 @@ impl ClusterSecret {
         texts.find(|text| token_hash(text.as_bytes()) == entry.hash).map(TokenText)
     }
 
-    /// HKDF-SHA256 (RFC 5869). Records keep only the inputs, so the derivation must not change.
+    /// Records keep only the inputs, so the derivation must not change.
     fn derive(secret: &str, name: &str, salt: &[u8; 16]) -> String {
-        let key = Salt::new(HKDF_SHA256, salt).extract(secret.as_bytes());
-        let mut token = [0; 32];
-        let context = [b"quoit token", name.as_bytes()];
-        let filled = key.expand(&context, HKDF_SHA256).and_then(|output| output.fill(&mut token));
-        filled.expect("SHA-256 gives 32 bytes");
-        hex(&token)
+        hex(&hkdf(salt, secret.as_bytes(), &[b"quoit token", name.as_bytes()]))
     }
+}
+
+/// HKDF-SHA256 (RFC 5869).
+pub(super) fn hkdf(salt: &[u8], secret: &[u8], context: &[&[u8]]) -> [u8; 32] {
+    let key = Salt::new(HKDF_SHA256, salt).extract(secret);
+    let mut derived = [0; 32];
+    let filled = key.expand(context, HKDF_SHA256).and_then(|output| output.fill(&mut derived));
+    filled.expect("SHA-256 gives 32 bytes");
+    derived
 }
 
 /// The hash by which nodes recognise a token.

@@ -11,17 +11,17 @@ use std::fmt;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use quoit_ring::ClusterId;
-use rcgen::{KeyPair, SerialNumber, date_time_ymd};
+use rcgen::{KeyPair, date_time_ymd};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use super::file::{read_bytes, write_new};
+use super::secret::hkdf;
 use super::{
     Authority, AuthorityError, ClusterSecret, Issued, OWNER_ONLY, SECONDS_PER_DAY, Subject,
-    authority_params, common_name, hex, random, validity,
+    authority_params, common_name, hex, random, serial_number, since_1970, validity,
 };
 
 /// Length of a secret, in bytes.
@@ -149,17 +149,14 @@ impl SharedSecret {
         node: &Subject,
         now: SystemTime,
     ) -> Result<Issued, AuthorityError> {
-        let now = now.duration_since(UNIX_EPOCH).map_err(|_| AuthorityError::Clock)?;
-        let day = now.as_secs() / SECONDS_PER_DAY;
+        let day = since_1970(now)?.as_secs() / SECONDS_PER_DAY;
         let first_day = (day - day % RENEWAL_DAYS).saturating_sub(1);
         let valid =
             validity(OWN_DAYS, UNIX_EPOCH + Duration::from_secs(first_day * SECONDS_PER_DAY))?;
         let names = node.names(cluster);
         let key = ed25519(&self.0[0], &format!("key of {}", names[0]))?;
-        let mut serial = derive(&self.0[0], &format!("serial of {} {first_day}", names.join(" ")));
-        // Positive, and without leading zeros.
-        serial[0] = serial[0] & 0x7f | 0x40;
-        let serial = SerialNumber::from(serial[..16].to_vec());
+        let serial = derive(&self.0[0], &format!("serial of {} {first_day}", names.join(" ")));
+        let serial = serial_number(&serial);
         let certificate_pem = self.authority(cluster)?.sign_as(node, valid, serial, &key)?;
         Ok(Issued { certificate_pem, key_pem: key.serialize_pem() })
     }
@@ -225,12 +222,7 @@ fn ed25519(secret: &Secret, purpose: &str) -> Result<KeyPair, AuthorityError> {
 }
 
 fn derive(secret: &Secret, purpose: &str) -> [u8; 32] {
-    let key = Salt::new(HKDF_SHA256, b"quoit shared secret").extract(secret);
-    let mut derived = [0; 32];
-    let context = [purpose.as_bytes()];
-    let filled = key.expand(&context, HKDF_SHA256).and_then(|output| output.fill(&mut derived));
-    filled.expect("SHA-256 gives 32 bytes");
-    derived
+    hkdf(b"quoit shared secret", secret, &[purpose.as_bytes()])
 }
 
 #[cfg(test)]
