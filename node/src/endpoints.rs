@@ -54,15 +54,7 @@ pub(crate) fn start_idle_http(
     clock: &Clock,
     health: &Arc<NodeHealth>,
 ) -> Result<HttpThread, ServeError> {
-    let host = Arc::new(NodeHost {
-        clock: clock.clone(),
-        health: Arc::clone(health),
-        metrics: Metrics::new(),
-        rules: RecordedRules::default(),
-        audit: AuditLog::default(),
-        telemetry: Telemetry::default(),
-        supervisor: Arc::default(),
-    });
+    let host = Arc::new(NodeHost::new(clock.clone(), Arc::clone(health)));
     let gateway = GatewaySettings { connects_at_once: false, ..config.gateway() };
     let cluster = cluster_settings(config, config.node.advertise.unresolved());
     let (own, rules) = (read_credentials(config)?, config.access.rules(config.is_local()));
@@ -160,6 +152,21 @@ pub(crate) struct NodeHost {
     pub(crate) audit: AuditLog,
     pub(crate) telemetry: Telemetry,
     pub(crate) supervisor: Arc<Supervisor>,
+}
+
+impl NodeHost {
+    /// A host without an audit log, which exports no spans.
+    pub(crate) fn new(clock: Clock, health: Arc<NodeHealth>) -> Self {
+        Self {
+            clock,
+            health,
+            metrics: Metrics::new(),
+            rules: RecordedRules::default(),
+            audit: AuditLog::default(),
+            telemetry: Telemetry::default(),
+            supervisor: Arc::default(),
+        }
+    }
 }
 
 impl Host for NodeHost {
@@ -288,15 +295,7 @@ pub(crate) mod tests {
             members: Vec::new(),
             contacts: Vec::new(),
         };
-        let host = NodeHost {
-            clock: Clock::new(0),
-            health,
-            metrics: Metrics::new(),
-            rules: RecordedRules::default(),
-            audit: AuditLog::default(),
-            telemetry: Telemetry::default(),
-            supervisor: Arc::default(),
-        };
+        let host = NodeHost::new(Clock::new(0), health);
         let (own, rules) = Default::default();
         let server =
             HttpServer::open(settings, cluster, &own, &rules, None, Arc::new(host.clone()))?;

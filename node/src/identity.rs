@@ -160,26 +160,10 @@ fn lost_hint(error: &SmallFileError) -> String {
 }
 
 impl Identity {
-    /// Checks that a data directory belongs to `node` of `cluster`, marks a new directory with this identity, and
-    /// counts the start. The count is durable when this returns.
+    /// Checks that a data directory belongs to `node` of `cluster`, or is new. Writes nothing, except that a damaged copy is
+    /// replaced. The returned identity counts this start, and is valid once [`Identity::count_start`] has succeeded.
     ///
     /// `now` becomes the creation time and the incarnation of a new directory.
-    ///
-    /// # Errors
-    /// See [`IdentityError`].
-    pub fn open(
-        disk: Arc<dyn Disk>,
-        cluster: ClusterId,
-        node: NodeId,
-        now: WallTime,
-    ) -> Result<Self, IdentityError> {
-        let identity = Self::check(Arc::clone(&disk), cluster, node, now)?;
-        identity.count_start(disk)?;
-        Ok(identity)
-    }
-
-    /// The first half of [`Identity::open`]: writes nothing, except that a damaged copy is replaced. The returned
-    /// identity counts this start, and is valid once [`Identity::count_start`] has succeeded.
     ///
     /// # Errors
     /// See [`IdentityError`].

@@ -38,6 +38,8 @@ use crate::log::LogLevel;
 /// Maximum length of a refusal's reason in the node's status, in characters. The log has the whole reason.
 const REASON_CHARACTERS_MAX: usize = 500;
 
+/// The action in the audit log, after SIGHUP.
+const RELOAD: &str = "reload";
 /// The action in the audit log, if the node has reloaded its credentials by itself.
 const RELOAD_CREDENTIALS: &str = "reload_credentials";
 
@@ -146,21 +148,23 @@ pub(crate) struct Reloader {
 }
 
 impl Reloader {
-    /// Reloads, and writes the outcome to the log and the audit log.
+    /// Reloads, and writes the outcome to the node's status, the log and the audit log.
     pub(crate) fn reload(&mut self) {
-        match self.try_reload() {
+        match self.apply_files() {
             Ok(waiting) => {
+                self.refusal.send_replace(None);
                 tracing::info!("reloaded: certificates, roles, tokens, log.level and [limits]");
                 let remark = (!waiting.is_empty()).then(|| {
                     let settings = waiting.join(", ");
                     tracing::warn!(settings, "these changed settings need a restart of the node");
                     format!("these changed settings need a restart: {settings}")
                 });
-                note_outcome(&self.audit, AuditOutcome::Done, remark);
+                note(&self.audit, RELOAD, AuditOutcome::Done, remark);
             }
             Err(error) => {
                 let reason = with_sources(&error);
-                note_outcome(&self.audit, AuditOutcome::NotDone, Some(reason.clone()));
+                self.refusal.send_replace(Some(one_line(&reason)));
+                note(&self.audit, RELOAD, AuditOutcome::NotDone, Some(reason.clone()));
                 tracing::error!(reason, "not reloaded: the node goes on with what it has");
             }
         }
@@ -202,14 +206,7 @@ impl Reloader {
         }
     }
 
-    /// Reloads, and puts a refusal into the node's status. Returns the changed settings that need a restart.
-    fn try_reload(&mut self) -> Result<Vec<String>, ReloadError> {
-        let reloaded = self.apply_files();
-        let refusal = reloaded.as_ref().err().map(|error| one_line(&with_sources(error)));
-        self.refusal.send_replace(refusal);
-        reloaded
-    }
-
+    /// Returns the changed settings that need a restart.
     fn apply_files(&mut self) -> Result<Vec<String>, ReloadError> {
         let new = self.source.load(&environment())?;
         let waiting = needing_restart(&self.running, &new);
@@ -301,14 +298,10 @@ pub(crate) fn refuse_while_starting(audit: &AuditLog) {
         "not reloaded, because the node does not serve yet; send SIGHUP again when it does"
     );
     let reason = "it does not serve yet; reload it again when it does".to_owned();
-    note_outcome(audit, AuditOutcome::NotDone, Some(reason));
+    note(audit, RELOAD, AuditOutcome::NotDone, Some(reason));
 }
 
 /// Writes the outcome of a reload to the audit log. `reason` is why it was refused, or what is left to do.
-fn note_outcome(audit: &AuditLog, outcome: AuditOutcome, reason: Option<String>) {
-    note(audit, "reload", outcome, reason);
-}
-
 fn note(audit: &AuditLog, action: &'static str, outcome: AuditOutcome, reason: Option<String>) {
     audit.note(&Entry {
         who: "the operator of this host".to_owned(),

@@ -23,13 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quoit_gateway::{Authentication, HttpError, HttpThread};
-use quoit_ring::{ClusterRecord, ShardCount, ShardId, Standing};
+use quoit_ring::{ShardCount, ShardId, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
 use quoit_server::directories::Directories;
 use quoit_server::health::NodeHealth;
-use quoit_server::metrics::Metrics;
-use quoit_server::recorded_rules::RecordedRules;
 use quoit_server::service_manager::ServiceManager;
 use quoit_server::shards::Ending;
 use quoit_server::telemetry::Telemetry;
@@ -52,7 +50,6 @@ use crate::log::LogLevel;
 use crate::reload::{self, CredentialWatch, Reloader};
 use crate::shard_folders::ShardFolders;
 use crate::stop::{StopReason, StopSignals};
-use data::{Data, open_data};
 pub(crate) use directory::check_rights;
 use lobby::Prepared;
 pub(crate) use parts::random;
@@ -163,7 +160,16 @@ async fn serve(config: Config, options: ServeOptions) -> Result<Served, ServeErr
         return Ok(if stops { Served::Stopped } else { Served::StartsAgain });
     };
     if standing != Standing::Member && config.node.name.is_some() {
-        let _http = lobby::idle(&config, standing, &clock, &service)?;
+        // If the process ended, its orchestrator would start it again, and it would ask to join.
+        let status = match standing {
+            Standing::Left => {
+                "has left the cluster, and can be stopped; at its next start it joins as a new node"
+            }
+            Standing::Member | Standing::Removed => {
+                "was removed from the cluster, and can be stopped; its disk may hold the only copy of some writes"
+            }
+        };
+        let _http = lobby::idle(&config, status.to_owned(), &clock, &service)?;
         until_stopped(std::future::pending::<()>(), &service, &mut signals, &AuditLog::default())
             .await;
     }
@@ -189,20 +195,12 @@ async fn run_node(
     };
     let directories = directories?;
     let audit = AuditLog::open(&config.audit_in(directories.home().0))?;
-    let metrics = Metrics::new();
+    let host = NodeHost::new(clock, NodeHealth::new());
     // `_export` sends the last spans when it is dropped. Declared early, it is dropped after everything that makes
     // spans.
-    let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &metrics)
+    let (telemetry, _export) = Telemetry::start(&config.telemetry, config.node.id, &host.metrics)
         .map_err(ServeError::System)?;
-    let host = NodeHost {
-        clock,
-        health: NodeHealth::new(),
-        metrics,
-        rules: RecordedRules::default(),
-        audit,
-        telemetry,
-        supervisor: Arc::default(),
-    };
+    let host = NodeHost { audit, telemetry, ..host };
     // Start HTTP before the recovery, which may take long: health checks get answers meanwhile.
     let (start, http) = Start::with_http(&config, place, &tls, host, service)?;
     let first = Port::open(&config, (place.listen, ShardId::WHOLE), &tls, Handle::current())?;
@@ -329,17 +327,12 @@ async fn wait_for_stop(
     }
 }
 
-/// Opens the store and the tables on another thread, so that HTTP answers meanwhile.
-async fn recover(
-    config: &Config,
-    clock: Clock,
-    directories: DataDirectories,
-    joined: Option<ClusterRecord>,
-) -> Result<Data, ServeError> {
-    let config = config.clone();
-    let opening =
-        tokio::task::spawn_blocking(move || open_data(&config, &clock, directories, joined));
-    opening.await.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
+/// Does a step of the start on another thread, so that HTTP and signals are served meanwhile.
+pub(crate) async fn blocking<T: Send + 'static>(
+    step: impl FnOnce() -> Result<T, ServeError> + Send + 'static,
+) -> Result<T, ServeError> {
+    let ended = tokio::task::spawn_blocking(step).await;
+    ended.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
 }
 
 /// Waits for a step of the start. Meanwhile the service manager is told that the node is alive. Returns `None` if the

@@ -178,6 +178,12 @@ fn is_document(name: &str) -> bool {
     name.rsplit_once('.').is_some_and(is_copy) || TABLE_NOTES.contains(&name)
 }
 
+/// Those of the two copies of a document that a folder has.
+pub(crate) fn copies_of(folder: &Path, document: &str) -> impl Iterator<Item = PathBuf> {
+    let copies = ["a", "b"].map(|copy| folder.join(document).with_extension(copy));
+    copies.into_iter().filter(|it| it.exists())
+}
+
 /// The names in a folder; none if it is missing.
 pub(crate) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
     let entries = match fs::read_dir(folder) {

@@ -106,16 +106,8 @@ impl StopSignals {
 fn watch_input() -> io::Result<oneshot::Receiver<()>> {
     let (ended, closed) = oneshot::channel();
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
-        let mut ignored = [0; 4_096];
-        let mut input = io::stdin().lock();
-        loop {
-            match input.read(&mut ignored) {
-                Ok(0) => break,
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => break,
-            }
-        }
+        // An error counts as the end too.
+        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
         let _ = ended.send(());
     })?;
     Ok(closed)

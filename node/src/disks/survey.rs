@@ -17,7 +17,7 @@ use super::{
     DISKS_FILE, DataDirectories, Directory, DisksError, Document, failed_in, lock, provisional,
 };
 use crate::identity::is_in_new_directory;
-use crate::serve::{ServeError, check_rights, random};
+use crate::serve::{ServeError, blocking, check_rights, random};
 
 /// How long a start waits for one of several disks.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -35,8 +35,7 @@ impl DataDirectories {
     /// Runs [`Self::survey`] on another thread, because it may wait for a disk.
     pub(crate) async fn find(paths: &[PathBuf]) -> Result<Self, ServeError> {
         let paths = paths.to_vec();
-        let surveyed = tokio::task::spawn_blocking(move || Self::survey(&paths)).await;
-        surveyed.unwrap_or_else(|error| Err(ServeError::System(io::Error::other(error))))
+        blocking(move || Self::survey(&paths)).await
     }
 
     /// Finds out what each configured directory holds. Creates the new directories, and locks all usable ones against other processes.

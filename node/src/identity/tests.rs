@@ -6,7 +6,19 @@ const CLUSTER: ClusterId = ClusterId(0xc0ffee);
 const NODE: NodeId = NodeId(2);
 
 fn open(disk: &TwinDisk) -> Result<Identity, IdentityError> {
-    Identity::open(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(1_000))
+    start(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(1_000))
+}
+
+/// Checks the identity and counts the start, as a node does.
+fn start(
+    disk: Arc<dyn Disk>,
+    cluster: ClusterId,
+    node: NodeId,
+    now: WallTime,
+) -> Result<Identity, IdentityError> {
+    let identity = Identity::check(Arc::clone(&disk), cluster, node, now)?;
+    identity.count_start(disk)?;
+    Ok(identity)
 }
 
 #[track_caller]
@@ -21,7 +33,7 @@ fn a_new_directory_is_marked_and_every_start_is_counted() {
     let first = open(&disk).unwrap();
     assert_eq!((first.boot_count, first.created, first.incarnation), (1, WallTime(1_000), 1_000));
     disk.crash();
-    let later = Identity::open(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(9_000)).unwrap();
+    let later = start(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(9_000)).unwrap();
     assert_eq!(later, Identity { boot_count: 2, started: WallTime(9_000), ..first });
 }
 
@@ -31,10 +43,10 @@ fn generations_grow_with_each_start_and_each_new_directory() {
     let generations: Vec<u64> = (0..3).map(|_| open(&disk).unwrap().generation()).collect();
     assert!(generations.is_sorted_by(|a, b| a < b), "{generations:?}");
     let wiped: Arc<dyn Disk> = Arc::new(TwinDisk::new(2));
-    let wiped = Identity::open(wiped, CLUSTER, NODE, WallTime(2_000)).unwrap();
+    let wiped = start(wiped, CLUSTER, NODE, WallTime(2_000)).unwrap();
     assert!(wiped.generation() > generations[2]);
     let today: Arc<dyn Disk> = Arc::new(TwinDisk::new(3));
-    let today = Identity::open(today, CLUSTER, NODE, WallTime(1_795_000_000_000)).unwrap();
+    let today = start(today, CLUSTER, NODE, WallTime(1_795_000_000_000)).unwrap();
     assert!(today.generation() > wiped.generation());
 }
 
@@ -43,9 +55,8 @@ fn generations_differ_after_an_older_disk_was_restored() {
     let disk = TwinDisk::new(1);
     open(&disk).unwrap();
     let copy = disk.copy();
-    let at = |disk: &TwinDisk, now| {
-        Identity::open(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(now)).unwrap()
-    };
+    let at =
+        |disk: &TwinDisk, now| start(Arc::new(disk.clone()), CLUSTER, NODE, WallTime(now)).unwrap();
     let (one, other) = (at(&disk, 20_000), at(&copy, 30_000));
     assert_eq!(one.boot_count, other.boot_count);
     assert_ne!(one.generation(), other.generation());
@@ -80,9 +91,9 @@ fn another_node_or_cluster_is_refused_and_changes_nothing() {
     let disk = TwinDisk::new(2);
     open(&disk).unwrap();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let other = Identity::open(shared.clone(), CLUSTER, NodeId(3), WallTime(1));
+    let other = start(shared.clone(), CLUSTER, NodeId(3), WallTime(1));
     refused(other, "belongs to node n2, and this is n3");
-    let other = Identity::open(shared, ClusterId(1), NODE, WallTime(1));
+    let other = start(shared, ClusterId(1), NODE, WallTime(1));
     refused(other, "belongs to cluster 00000000000000000000000000c0ffee");
     assert_eq!(open(&disk).unwrap().boot_count, 2);
 }

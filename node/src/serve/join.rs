@@ -125,19 +125,33 @@ impl<'a> Candidate<'a> {
         if self.contacts.is_empty() {
             return Err(JoinClusterError::NoContact(self.own.id));
         }
-        let client = self.connect(CANNOT_JOIN).await;
         let mut is_first = true;
+        let attempt = async |client: &Client| {
+            let (step, record) = self.ask(client, is_first).await?;
+            if step == Step::Start {
+                return Ok(Some(record));
+            }
+            on_record(&record);
+            is_first = false;
+            Ok(None)
+        };
+        self.repeat(self.connect(CANNOT_JOIN).await, WAITS_TO_JOIN, attempt).await
+    }
+
+    /// Repeats an attempt to join until it has a result. `staged` is the status while the attempts give `None`.
+    async fn repeat<T>(
+        &self,
+        client: Client,
+        staged: &str,
+        mut attempt: impl AsyncFnMut(&Client) -> Result<Option<T>, Problem>,
+    ) -> Result<T, JoinClusterError> {
         loop {
-            match self.ask(&client, is_first).await {
-                Ok((Step::Start, record)) => {
+            match attempt(&client).await {
+                Ok(Some(joined)) => {
                     client.close().await;
-                    return Ok(record);
+                    return Ok(joined);
                 }
-                Ok((Step::Stage | Step::Wait, record)) => {
-                    on_record(&record);
-                    is_first = false;
-                    self.notices.report(WAITS_TO_JOIN.to_owned());
-                }
+                Ok(None) => self.notices.report(staged.to_owned()),
                 Err(Problem::Rejected(rejected @ Rejected::FormerMember(_))) => {
                     return Err(JoinClusterError::FormerMember(rejected));
                 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quoit_gateway::HttpThread;
 use quoit_quic::NameResolver;
-use quoit_ring::{ClusterRecord, Standing};
+use quoit_ring::ClusterRecord;
 use quoit_server::clock::Clock;
 use quoit_server::health::NodeHealth;
 use quoit_server::service_manager::ServiceManager;
@@ -78,23 +78,14 @@ pub(super) async fn prepare(
     Ok(Prepared { config, place, joined })
 }
 
-/// Keeps answering health checks for a node with a name that is no member any more. If the process ended, its orchestrator
-/// would start it again, and it would ask to join.
+/// Answers health checks with the reason why this process runs no node.
 pub(super) fn idle(
     config: &Config,
-    standing: Standing,
+    status: String,
     clock: &Clock,
     service: &Arc<ServiceManager>,
 ) -> Result<HttpThread, ServeError> {
     let health = NodeHealth::new();
-    let status = match standing {
-        Standing::Left => {
-            "has left the cluster, and can be stopped; at its next start it joins as a new node"
-        }
-        Standing::Member | Standing::Removed => {
-            "was removed from the cluster, and can be stopped; its disk may hold the only copy of some writes"
-        }
-    };
-    Notices::new(&health, service).report(status.to_owned());
+    Notices::new(&health, service).report(status);
     start_idle_http(config, clock, &health)
 }

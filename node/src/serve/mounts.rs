@@ -13,11 +13,11 @@ use tokio::time::sleep;
 
 use super::ServeError;
 use super::data::{Data, empty_directory};
-use super::lobby::Notices;
+use super::lobby::idle;
 use crate::config::Config;
 use crate::disks::provisional::{self, MARK_FILE, is_marked};
 use crate::disks::{DISKS_FILE, failed_in};
-use crate::endpoints::start_idle_http;
+use crate::shard_folders::copies_of;
 
 /// How often a node with provisional directories looks at its health, or at the marks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -57,9 +57,7 @@ pub(super) async fn wait(
          or, if they are new, delete the file {MARK_FILE} in each data directory to have the node refilled"
     );
     tracing::error!("this node {status}");
-    let health = NodeHealth::new();
-    Notices::new(&health, service).report(status);
-    let _http = start_idle_http(config, clock, &health)?;
+    let _http = idle(config, status, clock, service)?;
     while marked().next().is_some() {
         sleep(CHECK_INTERVAL).await;
     }
@@ -75,10 +73,5 @@ fn take_back(top: &Path) -> Result<(), ServeError> {
         return Ok(());
     }
     empty_directory(top)?;
-    let copies = ["a", "b"].map(|copy| top.join(DISKS_FILE).with_extension(copy));
-    copies
-        .iter()
-        .filter(|it| it.exists())
-        .try_for_each(std::fs::remove_file)
-        .map_err(failed_in(top))
+    copies_of(top, DISKS_FILE).try_for_each(std::fs::remove_file).map_err(failed_in(top))
 }

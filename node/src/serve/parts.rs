@@ -128,9 +128,7 @@ fn genesis(config: &Config, record: Option<&ClusterRecord>) -> Genesis {
 
 /// A random number that nobody can guess.
 pub(crate) fn random() -> u64 {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).expect("the system gives random numbers");
-    u64::from_le_bytes(bytes)
+    getrandom::u64().expect("the system gives random numbers")
 }
 
 /// Passes gossip messages from other nodes to the gossip task.

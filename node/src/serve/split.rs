@@ -26,7 +26,7 @@ use crate::config::{Config, Source, environment};
 use crate::descriptors::Descriptors;
 use crate::disks::DataDirectories;
 use crate::shard_folders::copying::copy_bytes;
-use crate::shard_folders::folder_of;
+use crate::shard_folders::{copies_of, folder_of};
 
 /// How long a node waits for the checks of the other members. The client that has asked for the split waits meanwhile.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -209,7 +209,7 @@ pub(super) fn empty_logs(
 
 /// Whether the shard in a folder has a cluster record. Only then is a missing store a loss.
 fn has_served(folder: &Path) -> bool {
-    ["a", "b"].iter().any(|copy| folder.join(RECORD_FILE).with_extension(copy).exists())
+    copies_of(folder, RECORD_FILE).next().is_some()
 }
 
 #[cfg(test)]

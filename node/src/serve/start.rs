@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::backups::ServedBackups;
-use super::data::{Data, has_record, stored_record};
+use super::data::{Data, has_record, open_data, stored_record};
 use super::disks::DiskService;
 use super::join::Candidate;
 use super::lobby::Notices;
@@ -32,7 +32,7 @@ use super::place::Place;
 use super::shards::{Port, Worker};
 use super::split::{Ports, SplitCheck};
 use super::{
-    DISK_QUESTIONS_MAX, RECOVERING, ServeError, ServeOptions, backups, mounts, recover, shards,
+    DISK_QUESTIONS_MAX, RECOVERING, ServeError, ServeOptions, backups, blocking, mounts, shards,
 };
 use crate::config::{Config, Source};
 use crate::credentials::{expiry_times, token_secret};
@@ -146,7 +146,9 @@ impl<'a> Start<'a> {
         let relocation = relocation::check(config, stored.as_ref(), client, home).await?;
         let recorded = stored.map_or_else(Vec::new, |record| record.members);
         gateway.set_members(&relocation.members(&recorded));
-        Ok((recover(config, host.clock.clone(), directories, joined).await?, relocation))
+        let config = Config::clone(config);
+        let clock = host.clock.clone();
+        Ok((blocking(move || open_data(&config, &clock, directories, joined)).await?, relocation))
     }
 
     /// Starts gossip, the threads of the stores, the services and the event loops.

@@ -5,9 +5,8 @@ use std::cell::RefCell;
 use quoit_client::{Client, MembersError};
 use quoit_core::enrolment::{EmptyNode, Enrolled, Step};
 use quoit_protocol::members::MembersChange;
-use tokio::time::sleep;
 
-use super::{ASK_INTERVAL, Candidate, JoinClusterError, Problem};
+use super::{Candidate, JoinClusterError, Problem};
 
 /// The status of a node with a name whose join is staged.
 const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
@@ -22,19 +21,7 @@ impl Candidate<'_> {
         node: &RefCell<EmptyNode>,
     ) -> Result<Enrolled, JoinClusterError> {
         let client = self.connect("waits for `quoit init`, or for a cluster at its contacts").await;
-        loop {
-            match self.advance(&client, node).await {
-                Ok(Some(enrolled)) => {
-                    client.close().await;
-                    return Ok(enrolled);
-                }
-                Ok(None) => self.notices.report(WAITS_FOR_PLAN.to_owned()),
-                Err(Problem::Final(error)) => return Err(error),
-                Err(Problem::Rejected(rejected)) => self.report_problem(&rejected.to_string()),
-                Err(Problem::NoAnswer(reason)) => self.report_problem(&reason),
-            }
-            sleep(ASK_INTERVAL).await;
-        }
+        self.repeat(client, WAITS_FOR_PLAN, async |client| self.advance(client, node).await).await
     }
 
     /// Asks a member for the record, and claims the name if necessary. `None` while the join is staged.
