@@ -22,7 +22,6 @@ mod source;
 mod storage;
 mod telemetry;
 mod tls;
-mod values;
 
 #[cfg(test)]
 mod tests;
@@ -57,7 +56,6 @@ pub use storage::{RepairSettings, StorageSettings};
 
 use document::Document;
 use members::{http_listen, read_cluster, read_members, read_node};
-use values::{non_empty, positive};
 
 /// The UDP address on which a node listens for peers and clients, if neither `[node]` nor the list of members has
 /// one.
@@ -309,12 +307,9 @@ impl Config {
         let backup = document.section("backup", |section| backup::read(section, directory));
         let repair = document.section("repair", storage::read_repair);
         let clock = document.section("clock", |section| ClockSettings {
-            offset_bound_ms: positive(section, "offset_bound_ms", 1..=86_400_000, 300_000),
+            offset_bound_ms: section.number("offset_bound_ms", 1..=86_400_000, 300_000),
             offset_ms: section.number("offset_ms", -OFFSET_MS_LIMIT..=OFFSET_MS_LIMIT, 0),
-            offset_file: {
-                let file = section.text("offset_file");
-                non_empty(section, "offset_file", file).map(|file| directory.join(file))
-            },
+            offset_file: section.path("offset_file", directory),
         });
         let log = document.section("log", logs::read_log);
         let telemetry = document.section("telemetry", telemetry::read);

@@ -8,7 +8,6 @@ use quoit_protocol::rights::Grant;
 use quoit_ring::access::NAME_LENGTH_MAX;
 
 use super::document::Section;
-use super::values::non_empty;
 
 pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> AccessSettings {
     let text = section.text("default_role");
@@ -18,9 +17,7 @@ pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> AccessSetting
     for (name, grant) in given.into_iter().flatten() {
         clients.entry(name).or_default().push(grant);
     }
-    let text = section.text("secret_file");
-    let secret_file = non_empty(section, "secret_file", text).map(|text| directory.join(text));
-    AccessSettings { default_role, clients, secret_file }
+    AccessSettings { default_role, clients, secret_file: section.path("secret_file", directory) }
 }
 
 fn read_client(section: &mut Section<'_>) -> Option<(String, Grant)> {

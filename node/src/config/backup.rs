@@ -6,14 +6,10 @@ use quoit_backup::{BackupSettings, MIB_PER_SECOND};
 use quoit_certificates::authority::SharedSecret;
 
 use super::document::Section;
-use super::values::{non_empty, positive};
 
 pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> BackupSettings {
-    let [key_file, credentials_file, authority] = ["key_file", "credentials_file", "authority"]
-        .map(|key| {
-            let text = section.text(key);
-            non_empty(section, key, text).map(|text| directory.join(text))
-        });
+    let [key_file, credentials_file, authority] =
+        ["key_file", "credentials_file", "authority"].map(|key| section.path(key, directory));
     if key_file.as_deref().is_some_and(SharedSecret::is_given_as) {
         section.wrong(
             "key_file",
@@ -34,8 +30,7 @@ pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> BackupSetting
     let endpoint =
         endpoint.and_then(|text| text.parse().map_err(|why| section.wrong("endpoint", why)).ok());
     let region = section.text("region").filter(|text| !text.is_empty());
-    let mib_per_second =
-        positive(section, "mib_per_second", 1..=65_536, MIB_PER_SECOND.cast_signed());
+    let mib_per_second = section.number("mib_per_second", 1..=65_536, MIB_PER_SECOND);
     BackupSettings {
         key_file,
         encrypt,

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use quoit_ring::ShardCount;
 
 use super::document::Section;
-use super::values::non_empty;
 use crate::identity::IDENTITY_FILE;
+use crate::shard_folders::copies_of;
 
 const LIST: &str = "data_directories";
 
@@ -15,11 +15,10 @@ pub(super) fn read_directories(
     section: &mut Section<'_>,
     base: &Path,
 ) -> Option<(PathBuf, Vec<PathBuf>)> {
-    let single = match section.has(LIST) {
-        true => section.text("data_directory"),
-        false => section.required("data_directory", "\"data\""),
-    };
-    let single = non_empty(section, "data_directory", single).map(|text| base.join(text));
+    if !section.has(LIST) {
+        section.require("data_directory", "\"data\"");
+    }
+    let single = section.path("data_directory", base);
     let Some(texts) = section.texts(LIST, "[\"/mnt/a/quoit\", \"/mnt/b/quoit\"]") else {
         return Some((single?, Vec::new()));
     };
@@ -55,8 +54,7 @@ fn mistake_in(paths: &[PathBuf], single: Option<&Path>) -> Option<String> {
         }
     }
     let single = Some(absolute(single?)).filter(|it| !paths.contains(it))?;
-    let has_identity =
-        ["a", "b"].iter().any(|copy| single.join(IDENTITY_FILE).with_extension(copy).exists());
+    let has_identity = copies_of(&single, IDENTITY_FILE).next().is_some();
     has_identity.then(|| {
         format!(
             "takes the place of data_directory, but {} holds the data of a node: list it first, or move its files to the first directory",

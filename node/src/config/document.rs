@@ -28,13 +28,14 @@ pub struct Problem {
 }
 
 /// The place of a mistake.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Place {
     /// A line of the file, counted from 1.
     Line(usize),
     /// An environment variable.
     Environment(String),
     /// No particular line, for example because a setting is missing.
+    #[default]
     Whole,
 }
 
@@ -118,10 +119,8 @@ impl<'a> Document<'a> {
             place: found.map_or(Place::Whole, |value| line_of(self.text, &value.span())),
             table,
             environment: Some(self.environment),
-            known: Vec::new(),
-            overrides: Vec::new(),
-            unknown: Vec::new(),
             problems,
+            ..Section::default()
         };
         let result = read(&mut section);
         section.finish();

@@ -7,13 +7,12 @@ use quoit_gateway::{GatewaySettings, HttpTlsSettings};
 use quoit_ring::Address;
 
 use super::document::Section;
-use super::values::{address, count, non_empty};
 use crate::descriptors::Descriptors;
 
 /// Default maximum number of open HTTP connections.
 const HTTP_CONNECTIONS_MAX: usize = 1_024;
 /// Default maximum number of concurrent data requests by HTTP.
-const IN_FLIGHT_MAX: i64 = 256;
+const IN_FLIGHT_MAX: usize = 256;
 
 /// `[http]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +91,7 @@ pub(super) fn read(
     directory: &Path,
     default: SocketAddr,
 ) -> HttpSettings {
-    let written = address(section, "listen").unwrap_or_else(|| default.into());
+    let written = section.address("listen").unwrap_or_else(|| default.into());
     let (listen, host) = match written.if_named() {
         Some(host) if host.is_loopback() => ((Ipv4Addr::LOCALHOST, host.port()).into(), None),
         host => (written.unresolved(), host),
@@ -100,10 +99,7 @@ pub(super) fn read(
     let data = section.switch("data", false);
     // The page shows keys. If other hosts can reach it, it must be switched on explicitly.
     let page = section.switch("page", data || listen.ip().is_loopback());
-    let mut path = |key| {
-        let text = section.text(key);
-        non_empty(section, key, text).map(|text| directory.join(text))
-    };
+    let mut path = |key| section.path(key, directory);
     let (certificate, key) = (path("certificate"), path("key"));
     let (client_authority, token_file) = (path("client_authority"), path("token_file"));
     match (&certificate, &key) {
@@ -126,7 +122,7 @@ pub(super) fn read(
         }
         _ => None,
     };
-    let default = i64::try_from(HTTP_CONNECTIONS_MAX).unwrap_or(i64::MAX);
+    let default = HTTP_CONNECTIONS_MAX;
     let settings = HttpSettings {
         listen,
         host,
@@ -135,15 +131,14 @@ pub(super) fn read(
         tls,
         token_file,
         require_token: section.switch("require_token", false),
-        connections_max: count(section, "connections_max", 8..=100_000, default),
-        connections_per_source_max: count(
-            section,
+        connections_max: section.number("connections_max", 8..=100_000, default),
+        connections_per_source_max: section.number(
             "connections_per_source_max",
             1..=100_000,
             default,
         ),
-        in_flight_max: count(section, "in_flight_max", 1..=4_096, IN_FLIGHT_MAX),
-        threads: count(section, "threads", 0..=256, 0),
+        in_flight_max: section.number("in_flight_max", 1..=4_096, IN_FLIGHT_MAX),
+        threads: section.number("threads", 0..=256, 0),
     };
     if (data || page) && !listen.ip().is_loopback() && !settings.is_guarded() {
         let (served, what) = match data {

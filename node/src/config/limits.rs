@@ -9,15 +9,14 @@ use quoit_storage::layout::KEY_BYTES_MAX;
 use super::document::Section;
 use super::memory::{self, MemoryBounds};
 use super::resources::Resources;
-use super::values::count;
 
 /// Upper limit of `value_bytes_max` and `set_bytes_max`: a frame of the protocol holds little more.
-const SET_BYTES_LIMIT: i64 = 16 << 20;
+const SET_BYTES_LIMIT: u32 = 16 << 20;
 /// Upper limit of `key_bytes_max`: the storage format cannot hold longer keys.
-const KEY_BYTES_LIMIT: i64 = KEY_BYTES_MAX as i64;
+const KEY_BYTES_LIMIT: u32 = KEY_BYTES_MAX as u32;
 // A fallback hands over all that it holds of a key in one message. A set that no message has room for would stay there
 // for ever.
-const _: () = assert!(SET_BYTES_LIMIT + KEY_BYTES_LIMIT < SET_BYTES_MAX as i64);
+const _: () = assert!(SET_BYTES_LIMIT + KEY_BYTES_LIMIT < SET_BYTES_MAX as u32);
 
 /// `[limits]`
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +44,17 @@ impl LimitSettings {
 
 pub(super) fn read(section: &mut Section<'_>, resources: Resources) -> LimitSettings {
     let default = Limits::default();
-    let key = section.number("key_bytes_max", 16..=KEY_BYTES_LIMIT, default.key_bytes_max.into());
-    let value =
-        section.number("value_bytes_max", 1..=SET_BYTES_LIMIT, default.value_bytes_max.into());
-    let siblings = section.number("siblings_max", 1..=1_024, default.siblings_max.into());
-    let set = section.number("set_bytes_max", 1..=SET_BYTES_LIMIT, default.set_bytes_max.into());
+    let data = Limits {
+        key_bytes_max: section.number("key_bytes_max", 16..=KEY_BYTES_LIMIT, default.key_bytes_max),
+        value_bytes_max: section.number(
+            "value_bytes_max",
+            1..=SET_BYTES_LIMIT,
+            default.value_bytes_max,
+        ),
+        siblings_max: section.number("siblings_max", 1..=1_024, default.siblings_max),
+        set_bytes_max: section.number("set_bytes_max", 1..=SET_BYTES_LIMIT, default.set_bytes_max),
+    };
+    let Limits { set_bytes_max: set, value_bytes_max: value, .. } = data;
     if set < value {
         section.wrong("set_bytes_max", format!("{set} is less than value_bytes_max, {value}"));
     }
@@ -60,36 +65,24 @@ pub(super) fn read(section: &mut Section<'_>, resources: Resources) -> LimitSett
                 let message = format!("{mib} is too little: at least {}", memory::MIB_MIN);
                 section.wrong("memory_mib", message);
             }
-            MemoryBounds::within(u64::try_from(mib).unwrap_or(0) << 20)
+            MemoryBounds::within(mib << 20)
         }
     };
     LimitSettings {
         memory,
-        data: Limits {
-            key_bytes_max: u32::try_from(key).unwrap_or(default.key_bytes_max),
-            value_bytes_max: u32::try_from(value).unwrap_or(default.value_bytes_max),
-            siblings_max: u16::try_from(siblings).unwrap_or(default.siblings_max),
-            set_bytes_max: u32::try_from(set).unwrap_or(default.set_bytes_max),
-        },
-        in_flight_max: count(section, "in_flight_max", 1..=1_000_000, 512),
-        in_flight_per_client_max: count(section, "in_flight_per_client_max", 1..=1_000_000, 256),
+        data,
+        in_flight_max: section.number("in_flight_max", 1..=1_000_000, 512),
+        in_flight_per_client_max: section.number("in_flight_per_client_max", 1..=1_000_000, 256),
         accept: AcceptLimits {
-            connections_max: count(section, "connections_max", 8..=100_000, 1_024),
-            connections_per_source_max: count(
-                section,
+            connections_max: section.number("connections_max", 8..=100_000, 1_024),
+            connections_per_source_max: section.number(
                 "connections_per_source_max",
                 1..=100_000,
                 512,
             ),
-            handshakes_max: count(section, "handshakes_max", 8..=100_000, 256),
-            handshakes_per_source_max: count(section, "handshakes_per_source_max", 1..=100_000, 64),
-            handshakes_per_second: u32::try_from(count(
-                section,
-                "handshakes_per_second",
-                1..=100_000,
-                200,
-            ))
-            .unwrap_or(u32::MAX),
+            handshakes_max: section.number("handshakes_max", 8..=100_000, 256),
+            handshakes_per_source_max: section.number("handshakes_per_source_max", 1..=100_000, 64),
+            handshakes_per_second: section.number("handshakes_per_second", 1..=100_000, 200),
         },
     }
 }

@@ -7,7 +7,6 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use super::AUDIT_FILE;
 use super::document::Section;
-use super::values::{non_empty, positive};
 
 /// `[log]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,15 +53,10 @@ pub(super) fn read_audit(
     directory: &Path,
     data: &Path,
 ) -> AuditSettings {
-    let enabled = section.switch("enabled", true);
-    let text = section.text("file");
-    let file = non_empty(section, "file", text);
-    let file = file.map_or_else(|| data.join(AUDIT_FILE), |text| directory.join(text));
-    let files = positive(section, "files", 1..=100, 4);
     AuditSettings {
-        enabled,
-        file,
-        file_bytes_max: positive(section, "file_mib", 1..=1_024, 8) << 20,
-        files: u32::try_from(files).expect("the range fits 32 bits"),
+        enabled: section.switch("enabled", true),
+        file: section.path("file", directory).unwrap_or_else(|| data.join(AUDIT_FILE)),
+        files: section.number("files", 1..=100, 4),
+        file_bytes_max: section.number("file_mib", 1..=1_024, 8) << 20,
     }
 }

@@ -14,7 +14,6 @@ use quoit_ring::{
 
 use super::directories::{has_data, read_directories};
 use super::document::Section;
-use super::values::{address, address_or, parse_address, positive};
 use super::{
     ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NO_ID, NodeSettings, REPLICATION,
 };
@@ -51,8 +50,8 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
             "others cannot reach the address that says \"any\"; write this host's own",
         );
     }
-    let shard_port = u16::try_from(positive(section, "shard_port", 1..=u16::MAX.into(), 0));
-    let distance_ms = positive(section, "distance_ms", 0..=DISTANCE_MS_MAX.into(), 0);
+    let shard_port = section.number("shard_port", 1..=u16::MAX, 0);
+    let distance_ms = section.number("distance_ms", 0..=DISTANCE_MS_MAX.into(), 0);
     let listens_as_member = !section.has("listen") && !section.has("advertise");
     let place = read_place(section);
     let place_keys = ["zone", "datacenter", "rack", "capacity"];
@@ -66,11 +65,17 @@ pub(super) fn read_node(section: &mut Section<'_>, directory: &Path) -> Option<N
         data_directories,
         listen: listen?,
         advertise: advertise?,
-        shard_port: shard_port.ok().filter(|port| *port > 0),
+        shard_port: (shard_port > 0).then_some(shard_port),
         distance_ms,
     };
     let has_advertise = section.has("advertise");
     Some(NodeDraft { settings, listens_as_member, has_advertise, place, has_place })
+}
+
+/// An address, or the default if the setting is absent; `None` if the address is wrong.
+fn address_or(section: &mut Section<'_>, key: &'static str, default: Address) -> Option<Address> {
+    let address = section.address(key);
+    if section.has(key) { address } else { Some(default) }
 }
 
 /// `id`, or else `name`; `None` after a report.
@@ -100,10 +105,8 @@ pub(super) fn read_cluster(
     tls: Option<&CredentialSource>,
 ) -> Option<ClusterSettings> {
     let id = read_cluster_id(section, tls);
-    let vnodes =
-        section.number("vnodes", 1..=VnodeCount::MAX.into(), VnodeCount::DEFAULT.get().into());
-    let vnodes = u32::try_from(vnodes).map_or(Ok(VnodeCount::DEFAULT), VnodeCount::new);
-    let vnodes = vnodes.map_err(|error| section.wrong("vnodes", error)).ok();
+    let vnodes = section.number("vnodes", 1..=VnodeCount::MAX, VnodeCount::DEFAULT.get());
+    let vnodes = VnodeCount::new(vnodes).map_err(|error| section.wrong("vnodes", error)).ok();
     let shards = read_shards(section);
     if section.has("contacts") {
         let contacts = read_contacts(section);
@@ -157,8 +160,7 @@ pub(super) fn read_cluster(
         check_datacenters(section, &members, &draft.settings);
     }
     let count = u8::try_from(listed).unwrap_or(u8::MAX).max(1);
-    let replication = section.number("replication", 1..=255, REPLICATION.min(count).into());
-    let replication = u8::try_from(replication).unwrap_or(REPLICATION);
+    let replication = section.number("replication", 1..=255, REPLICATION.min(count));
     if replication > count && !members.is_empty() {
         section.wrong(
             "replication",
@@ -198,12 +200,12 @@ fn read_contacts(section: &mut Section<'_>) -> Vec<Address> {
     }
     let mut contacts = Vec::new();
     for text in &texts {
-        match parse_address(section, "contacts", text) {
-            Some(address) if address.is_unspecified() => {
+        match text.parse::<Address>() {
+            Ok(address) if address.is_unspecified() => {
                 section.wrong("contacts", format!("{text:?} is no address of a member"));
             }
-            Some(address) => contacts.push(address),
-            None => {}
+            Ok(address) => contacts.push(address),
+            Err(error) => section.wrong("contacts", error),
         }
     }
     contacts
@@ -275,7 +277,7 @@ fn read_member(section: &mut Section<'_>) -> Option<(Member, Option<Address>)> {
     let id = section.required("id", "\"n1\"");
     let id = section.parse("id", id);
     section.required("address", "\"192.0.2.1:7101\"");
-    let address = address(section, "address");
+    let address = section.address("address");
     if address.as_ref().is_some_and(Address::is_unspecified) {
         section.wrong("address", "is no address that others can reach");
     }
@@ -290,7 +292,7 @@ fn read_member(section: &mut Section<'_>) -> Option<(Member, Option<Address>)> {
 fn read_place(section: &mut Section<'_>) -> Option<(Zone, u32)> {
     let zone = read_zone(section);
     let capacity = section.number("capacity", 1..=1_000_000, 1);
-    Some((zone?, u32::try_from(capacity).ok()?))
+    Some((zone?, capacity))
 }
 
 /// The zone from `zone`, or else from `datacenter` and `rack`; `None` after a report.
@@ -379,8 +381,8 @@ fn zone_name(section: &mut Section<'_>, key: &'static str, name: String) -> Opti
 
 /// Reads `[cluster] shards`; `None` if it is left out or wrong.
 fn read_shards(section: &mut Section<'_>) -> Option<ShardCount> {
-    let count = section.number("shards", 1..=u32::from(ShardCount::MAX).into(), 0);
-    let count = u32::try_from(count).ok().filter(|count| *count > 0)?;
+    let count = section.number("shards", 1..=u32::from(ShardCount::MAX), 0);
+    let count = Some(count).filter(|count| *count > 0)?;
     ShardCount::new(count).map_err(|error| section.wrong("shards", error)).ok()
 }
 

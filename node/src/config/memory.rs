@@ -8,9 +8,9 @@
 use quoit_protocol::frame::{BODY_BYTES_MAX, HEADER_BYTES};
 
 /// Minimum of the setting, in MiB: enough for the largest frames and one memtable.
-pub(super) const MIB_MIN: i64 = 64;
+pub(super) const MIB_MIN: u64 = 64;
 /// Maximum of the setting, in MiB.
-pub(super) const MIB_MAX: i64 = 1 << 20;
+pub(super) const MIB_MAX: u64 = 1 << 20;
 /// Maximum number of memtables at the same time: one that takes writes, and those that wait for a flush. Writers stop
 /// before there are more.
 const TABLES_IN_MEMORY: u64 = 5;

@@ -52,17 +52,14 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "data = {}", http.data)?;
     writeln!(text, "page = {}", http.page)?;
     let certificates = http.tls.as_ref();
-    let files = [
-        ("certificate", certificates.map(|tls| &tls.certificate)),
-        ("key", certificates.map(|tls| &tls.key)),
-        ("client_authority", certificates.and_then(|tls| tls.client_authority.as_ref())),
-        ("token_file", http.token_file.as_ref()),
-    ];
-    for (name, file) in files {
-        if let Some(file) = file {
-            writeln!(text, "{name} = {}", path(file))?;
-        }
-    }
+    write_path("certificate", certificates.map(|tls| &tls.certificate), text)?;
+    write_path("key", certificates.map(|tls| &tls.key), text)?;
+    write_path(
+        "client_authority",
+        certificates.and_then(|tls| tls.client_authority.as_ref()),
+        text,
+    )?;
+    write_path("token_file", http.token_file.as_ref(), text)?;
     writeln!(text, "require_token = {}", http.require_token)?;
     writeln!(text, "connections_max = {}", http.connections_max)?;
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
@@ -89,9 +86,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
             writeln!(text, "secret_file = {}", path(secret_file))?
         }
     }
-    if let Some(revoked) = tls.revoked() {
-        writeln!(text, "revoked = {}", path(revoked))?;
-    }
+    write_path("revoked", tls.revoked(), text)?;
     write_access(config, text)?;
     writeln!(text, "\n[storage]")?;
     let durability = match storage.durability {
@@ -106,9 +101,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "row_cache_mib = {}", storage.row_cache_bytes / MIB)?;
     writeln!(text, "head_cache_mib = {}", storage.head_cache_bytes / MIB)?;
     writeln!(text, "segment_mib = {}", storage.segment_bytes / MIB)?;
-    if let Some(directory) = &storage.snapshot_directory {
-        writeln!(text, "snapshot_directory = {}", path(directory))?;
-    }
+    write_path("snapshot_directory", storage.snapshot_directory.as_ref(), text)?;
     write_backup(&config.backup, text)?;
     writeln!(text, "\n[repair]")?;
     writeln!(text, "interval_seconds = {}", repair.interval_ms / 1_000)?;
@@ -138,9 +131,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "\n[clock]")?;
     writeln!(text, "offset_bound_ms = {}", clock.offset_bound_ms)?;
     writeln!(text, "offset_ms = {}", clock.offset_ms)?;
-    if let Some(file) = &clock.offset_file {
-        writeln!(text, "offset_file = {}", path(file))?;
-    }
+    write_path("offset_file", clock.offset_file.as_ref(), text)?;
     writeln!(text, "\n[log]")?;
     writeln!(text, "level = {}", quoted(&log.level))?;
     let format = match log.format {
@@ -156,16 +147,9 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
 
 fn write_backup(backup: &BackupSettings, text: &mut String) -> fmt::Result {
     writeln!(text, "\n[backup]")?;
-    let files = [
-        ("key_file", &backup.key_file),
-        ("credentials_file", &backup.credentials_file),
-        ("authority", &backup.authority),
-    ];
-    for (name, file) in files {
-        if let Some(file) = file {
-            writeln!(text, "{name} = {}", path(file))?;
-        }
-    }
+    write_path("key_file", backup.key_file.as_ref(), text)?;
+    write_path("credentials_file", backup.credentials_file.as_ref(), text)?;
+    write_path("authority", backup.authority.as_ref(), text)?;
     writeln!(text, "encrypt = {}", backup.encrypt)?;
     writeln!(text, "cloud_credentials = {}", backup.cloud_credentials)?;
     let endpoint = backup.endpoint.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -184,9 +168,7 @@ fn write_access(config: &Config, text: &mut String) -> fmt::Result {
         }
         None => writeln!(text, "# default_role = \"none\"")?,
     }
-    if let Some(file) = &access.secret_file {
-        writeln!(text, "secret_file = {}", path(file))?;
-    }
+    write_path("secret_file", access.secret_file.as_ref(), text)?;
     for (name, grants) in &access.clients {
         for grant in grants {
             writeln!(text, "\n[[access.clients]]")?;
@@ -231,6 +213,11 @@ fn write_place(member: &Member, text: &mut String) -> fmt::Result {
     writeln!(text, "datacenter = {}", quoted(&member.zone.datacenter))?;
     writeln!(text, "rack = {}", quoted(&member.zone.rack))?;
     writeln!(text, "capacity = {}", member.capacity)
+}
+
+/// Writes a setting with a path, if it is set.
+fn write_path(key: &str, file: Option<impl AsRef<Path>>, text: &mut String) -> fmt::Result {
+    file.map_or(Ok(()), |file| writeln!(text, "{key} = {}", path(file.as_ref())))
 }
 
 /// A path that is not UTF-8 is shown with replacement characters. Such a path cannot come from a TOML file, which is

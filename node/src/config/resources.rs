@@ -14,7 +14,7 @@ use super::memory::{MIB_MAX, MIB_MIN};
 /// table files, and for other programs.
 const HOST_DIVISOR: u64 = 4;
 /// The least such share, in MiB. With less, the caches would be smaller than their own defaults.
-const HOST_SHARE_MIB_MIN: i64 = 3 << 10;
+const HOST_SHARE_MIB_MIN: u64 = 3 << 10;
 
 /// What the node may use. The default has no limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Resources {
             number("memory", "memory.limit_in_bytes"),
         ];
         // Version 1 of cgroups writes "no limit" as a huge number.
-        let is_real = |bytes: &u64| bytes >> 20 <= MIB_MAX.unsigned_abs();
+        let is_real = |bytes: &u64| bytes >> 20 <= MIB_MAX;
         let above = |controller: &str, file: &str| {
             let [own, _] = folders_of(memberships, controller)?;
             let limit = |folder: &Path| read(&folder.join(file))?.trim().parse::<u64>().ok();
@@ -77,8 +77,8 @@ impl Resources {
 
     /// The default of `limits.memory_mib`; 0 on a small host. Of a limit, a quarter is left for the page cache, the buffers of
     /// sockets and the values of operations in progress, which the cgroup counts too.
-    pub(super) fn memory_mib(self) -> i64 {
-        let mib = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(MIB_MAX);
+    pub(super) fn memory_mib(self) -> u64 {
+        let mib = |bytes: u64| bytes >> 20;
         let of_limit = self.memory_bytes.map(|bytes| (mib(bytes) * 3 / 4).max(MIB_MIN));
         let of_host = self.host_bytes.map(|bytes| mib(bytes / HOST_DIVISOR));
         of_limit.or(of_host.filter(|share| *share >= HOST_SHARE_MIB_MIN)).unwrap_or(0).min(MIB_MAX)
@@ -112,11 +112,11 @@ mod tests {
     use super::*;
 
     /// The default of `memory_mib`, and whether there is a quota.
-    fn limits(memberships: &str, files: &[(&str, &str)]) -> (i64, bool) {
+    fn limits(memberships: &str, files: &[(&str, &str)]) -> (u64, bool) {
         limits_on("", memberships, files)
     }
 
-    fn limits_on(information: &str, memberships: &str, files: &[(&str, &str)]) -> (i64, bool) {
+    fn limits_on(information: &str, memberships: &str, files: &[(&str, &str)]) -> (u64, bool) {
         let read =
             |path: &Path| Some(files.iter().find(|it| path == Path::new(it.0))?.1.to_owned());
         let resources = Resources::of(memberships, information, read);

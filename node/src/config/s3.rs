@@ -4,7 +4,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use super::HttpSettings;
 use super::document::Section;
-use super::values::address;
 
 /// `[s3]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +15,7 @@ pub struct S3Settings {
 }
 
 pub(super) fn read(section: &mut Section<'_>, http: &HttpSettings) -> S3Settings {
-    let written = address(section, "listen");
+    let written = section.address("listen");
     let listen = written.as_ref().and_then(|it| {
         it.as_ip().or(it.is_loopback().then(|| (Ipv4Addr::LOCALHOST, it.port()).into()))
     });

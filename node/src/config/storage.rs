@@ -7,7 +7,6 @@ use quoit_storage::store::Durability;
 use super::document::Section;
 use super::memory::MemoryBounds;
 use super::resources::Resources;
-use super::values::{non_empty, positive};
 
 /// `[storage]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,18 +73,17 @@ pub(super) fn read(
     memory: &MemoryBounds,
     resources: Resources,
 ) -> StorageSettings {
-    let mib = |bytes: u64| i64::try_from(bytes >> 20).unwrap_or(i64::MAX);
+    let mib = |bytes: u64| bytes >> 20;
     let block_cache_bytes =
-        positive(section, "block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
+        section.number("block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
     let is_head_cache_set = section.has("head_cache_mib");
-    let head_cache_bytes =
-        positive(section, "head_cache_mib", 1..=1_048_576, mib(memory.heads)) << 20;
+    let head_cache_bytes = section.number("head_cache_mib", 1..=1_048_576, mib(memory.heads)) << 20;
     // The default of the row cache depends on the memtable. If the size is set, the memtable's default depends on it.
     let is_row_cache_set = section.has("row_cache_mib");
-    let row_cache_bytes = positive(section, "row_cache_mib", 0..=1_048_576, 0) << 20;
+    let row_cache_bytes = section.number("row_cache_mib", 0..=1_048_576, 0) << 20;
     let caches = block_cache_bytes + head_cache_bytes + row_cache_bytes;
     let memtable_bytes =
-        positive(section, "memtable_mib", 1..=4_096, mib(memory.memtable_beside(caches))) << 20;
+        section.number("memtable_mib", 1..=4_096, mib(memory.memtable_beside(caches))) << 20;
     if !memory.has_room_for(memtable_bytes, caches) {
         section.wrong(
             if is_row_cache_set { "row_cache_mib" } else { "block_cache_mib" },
@@ -98,14 +96,12 @@ pub(super) fn read(
         (false, true) => (memory.row_cache_beside(memtable_bytes, caches), head_cache_bytes),
         (false, false) => memory.rows_and_heads_beside(memtable_bytes, block_cache_bytes),
     };
-    let snapshots = section.text("snapshot_directory");
-    let snapshots = non_empty(section, "snapshot_directory", snapshots);
+    let snapshot_directory = section.path("snapshot_directory", directory);
     let words = [("group", Durability::Group), ("periodic", Durability::Periodic)];
     StorageSettings {
         durability: section.word("durability", &words, Durability::Group),
-        periodic_interval_ms: positive(section, "periodic_interval_ms", 1..=60_000, 100),
-        poll_us: positive(
-            section,
+        periodic_interval_ms: section.number("periodic_interval_ms", 1..=60_000, 100),
+        poll_us: section.number(
             "poll_us",
             0..=10_000,
             if resources.has_cpu_quota { 0 } else { 1_000 },
@@ -114,27 +110,26 @@ pub(super) fn read(
         block_cache_bytes,
         row_cache_bytes,
         head_cache_bytes,
-        segment_bytes: positive(section, "segment_mib", 1..=1_024, 64) << 20,
-        snapshot_directory: snapshots.map(|text| directory.join(text)),
+        segment_bytes: section.number("segment_mib", 1..=1_024, 64) << 20,
+        snapshot_directory,
     }
 }
 
 pub(super) fn read_repair(section: &mut Section<'_>) -> RepairSettings {
-    let mib_per_second = positive(section, "mib_per_second", 1..=65_536, 256);
-    let busy_default = i64::try_from(mib_per_second).unwrap_or(i64::MAX);
+    let mib_per_second = section.number("mib_per_second", 1..=65_536, 256);
     RepairSettings {
-        interval_ms: positive(section, "interval_seconds", 0..=86_400, 60) * 1_000,
+        interval_ms: section.number("interval_seconds", 0..=86_400, 60) * 1_000,
         bytes_per_second: mib_per_second << 20,
-        busy_bytes_per_second: positive(section, "busy_mib_per_second", 1..=65_536, busy_default)
+        busy_bytes_per_second: section.number("busy_mib_per_second", 1..=65_536, mib_per_second)
             << 20,
-        foreground_wait_ms: positive(section, "foreground_wait_ms", 1..=10_000, 5),
-        hint_age_ms: positive(section, "hint_hours", 1..=8_760, 12) * 3_600_000,
-        hint_bytes: positive(section, "hint_mib", 0..=65_536, 256) << 20,
-        sloppy_bytes: positive(section, "sloppy_mib", 1..=1 << 20, 1_024) << 20,
-        scrub_period_ms: positive(section, "scrub_hours", 0..=8_760, 168) * 3_600_000,
-        datacenter_interval_ms: positive(section, "datacenter_interval_seconds", 0..=1_200, 600)
+        foreground_wait_ms: section.number("foreground_wait_ms", 1..=10_000, 5),
+        hint_age_ms: section.number("hint_hours", 1..=8_760, 12) * 3_600_000,
+        hint_bytes: section.number("hint_mib", 0..=65_536, 256) << 20,
+        sloppy_bytes: section.number("sloppy_mib", 1..=1 << 20, 1_024) << 20,
+        scrub_period_ms: section.number("scrub_hours", 0..=8_760, 168) * 3_600_000,
+        datacenter_interval_ms: section.number("datacenter_interval_seconds", 0..=1_200, 600)
             * 1_000,
-        datacenter_bytes_per_second: positive(section, "datacenter_mib_per_second", 1..=10_000, 8)
+        datacenter_bytes_per_second: section.number("datacenter_mib_per_second", 1..=10_000, 8)
             << 20,
     }
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 use quoit_certificates::credentials::{CredentialSource, TlsSettings};
 
 use super::document::Section;
-use super::values::non_empty;
 
 /// The settings that `secret_file` replaces, each with an example.
 const FILES: [(&str, &str); 3] =
@@ -14,16 +13,14 @@ const FILES: [(&str, &str); 3] =
 pub(super) fn read(section: &mut Section<'_>, directory: &Path) -> Option<CredentialSource> {
     let has_secret = section.has("secret_file");
     let [authority, certificate, key] = FILES.map(|(key, example)| {
-        let text = if has_secret { section.text(key) } else { section.required(key, example) };
-        if has_secret && section.has(key) {
+        if !has_secret {
+            section.require(key, example);
+        } else if section.has(key) {
             section.wrong(key, "is not used beside secret_file: remove one of the two");
         }
-        non_empty(section, key, text).map(|text| directory.join(text))
+        section.path(key, directory)
     });
-    let [revoked, secret_file] = ["revoked", "secret_file"].map(|key| {
-        let text = section.text(key);
-        non_empty(section, key, text).map(|text| directory.join(text))
-    });
+    let [revoked, secret_file] = ["revoked", "secret_file"].map(|key| section.path(key, directory));
     if has_secret {
         return Some(CredentialSource::Secret { secret_file: secret_file?, revoked });
     }

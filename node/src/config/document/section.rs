@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use quoit_ring::Address;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -12,6 +14,7 @@ use super::names::{most_alike, unit_of};
 use super::{ENVIRONMENT_PREFIX, Place, Problem, Unknown, line_of};
 
 /// A section, or an entry of a list, while its settings are read.
+#[derive(Default)]
 pub(crate) struct Section<'a> {
     pub(super) text: &'a str,
     pub(super) name: &'static str,
@@ -54,18 +57,21 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// A text that must not be absent.
-    pub(crate) fn required(&mut self, key: &'static str, example: &str) -> Option<String> {
-        let noted = self.problems.len();
-        let text = self.text(key);
-        if text.is_none() && self.problems.len() == noted {
+    /// Reports a setting that is absent.
+    pub(crate) fn require(&mut self, key: &'static str, example: &str) {
+        if !self.has(key) {
             let example = match self.text.is_empty() {
                 true => format!("{}={}", variable(self.name, key), example.trim_matches('"')),
                 false => format!("{key} = {example}"),
             };
             self.wrong(key, format!("is missing; write for example {example}"));
         }
-        text
+    }
+
+    /// A text that must not be absent.
+    pub(crate) fn required(&mut self, key: &'static str, example: &str) -> Option<String> {
+        self.require(key, example);
+        self.text(key)
     }
 
     /// Parses a text; `None` if there is no text, or (after a report) if it cannot be parsed.
@@ -84,19 +90,29 @@ impl<'a> Section<'a> {
         }
     }
 
+    /// A path, relative to `directory`; `None` if the setting is absent, or (after a report) wrong.
+    pub(crate) fn path(&mut self, key: &'static str, directory: &Path) -> Option<PathBuf> {
+        let text = self.text(key)?;
+        if text.is_empty() {
+            self.wrong(key, "is empty; write a path");
+            return None;
+        }
+        Some(directory.join(text))
+    }
+
+    /// An IP address or a host name, with a port; `None` if the setting is absent, or (after a report) wrong.
+    pub(crate) fn address(&mut self, key: &'static str) -> Option<Address> {
+        self.text(key)?.parse().map_err(|error| self.wrong(key, error)).ok()
+    }
+
     /// A whole number in a range. The default may be outside the range.
-    pub(crate) fn number(
-        &mut self,
-        key: &'static str,
-        range: RangeInclusive<i64>,
-        default: i64,
-    ) -> i64 {
-        let number = match self.find(key) {
+    pub(crate) fn number<T>(&mut self, key: &'static str, range: RangeInclusive<T>, default: T) -> T
+    where
+        T: TryFrom<i64> + PartialOrd + Display,
+    {
+        let number: Result<i64, String> = match self.find(key) {
             None => return default,
-            Some(Written::InEnvironment(_, text)) => text.trim().parse().map_err(|_| {
-                let text: String = text.chars().take(64).collect();
-                format!("the text {text:?}")
-            }),
+            Some(Written::InEnvironment(_, text)) => text.trim().parse().map_err(|_| shown(text)),
             Some(Written::InFile(value)) => match value.get_ref() {
                 DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
                     .map_err(|_| "one that is too large".to_owned()),
@@ -104,17 +120,14 @@ impl<'a> Section<'a> {
             },
         };
         let unit = unit_of(key).map_or(String::new(), |unit| format!(" of {unit}"));
-        let (least, greatest) = (range.start(), range.end());
+        let advice =
+            format!("write a whole number{unit} from {} to {}", range.start(), range.end());
         match number {
-            Ok(number) if range.contains(&number) => return number,
-            Ok(number) => self.wrong(
-                key,
-                format!("{number} is out of range: write a whole number{unit} from {least} to {greatest}"),
-            ),
-            Err(found) => self.wrong(
-                key,
-                format!("write a whole number{unit} from {least} to {greatest}, not {found}"),
-            ),
+            Ok(number) => match T::try_from(number) {
+                Ok(number) if range.contains(&number) => return number,
+                _ => self.wrong(key, format!("{number} is out of range: {advice}")),
+            },
+            Err(found) => self.wrong(key, format!("{advice}, not {found}")),
         }
         default
     }
@@ -126,7 +139,7 @@ impl<'a> Section<'a> {
             Some(Written::InEnvironment(_, text)) => match text.trim() {
                 "true" => return true,
                 "false" => return false,
-                text => format!("the text {:?}", text.chars().take(64).collect::<String>()),
+                text => shown(text),
             },
             Some(Written::InFile(value)) => match value.get_ref() {
                 DeValue::Boolean(value) => return *value,
@@ -205,17 +218,8 @@ impl<'a> Section<'a> {
                 self.problems.push(Problem { place, message });
                 continue;
             };
-            let mut section = Section {
-                text: self.text,
-                name,
-                place,
-                table: Some(table),
-                environment: None,
-                known: Vec::new(),
-                overrides: Vec::new(),
-                unknown: Vec::new(),
-                problems: Vec::new(),
-            };
+            let mut section =
+                Section { text: self.text, name, place, table: Some(table), ..Section::default() };
             items.push(read(&mut section));
             section.finish();
             for unknown in std::mem::take(&mut section.unknown) {
@@ -330,10 +334,7 @@ fn variable(section: &str, key: &str) -> String {
 /// Describes a value, for errors such as "write a text in quotes, not the number 2".
 fn kind(value: &DeValue<'_>) -> String {
     match value {
-        DeValue::String(text) => {
-            let text: String = text.chars().take(64).collect();
-            format!("the text {text:?}")
-        }
+        DeValue::String(text) => shown(text),
         DeValue::Integer(number) => format!("the number {number}"),
         DeValue::Float(number) => format!("the number {number}"),
         DeValue::Boolean(value) => format!("{value}"),
@@ -341,4 +342,9 @@ fn kind(value: &DeValue<'_>) -> String {
         DeValue::Array(_) => "a list".to_owned(),
         DeValue::Table(_) => "a table".to_owned(),
     }
+}
+
+/// Describes a text by its beginning.
+fn shown(text: &str) -> String {
+    format!("the text {:?}", text.chars().take(64).collect::<String>())
 }
