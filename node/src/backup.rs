@@ -10,8 +10,6 @@ pub(crate) mod latest;
 mod schedule;
 mod show;
 
-use std::process::ExitCode;
-
 use clap::{Args, Subcommand};
 use quoit_backup::{Period, inventory, parse_name, verify};
 use quoit_cli::{CommandError, ConnectionOptions, Output, Progress};
@@ -105,15 +103,16 @@ impl std::str::FromStr for Which {
     }
 }
 
-/// Runs the command on a runtime of its own, prints its error on standard error, and returns the exit code (see
-/// `quoit_cli`).
-pub fn run(arguments: &BackupArguments, options: &ConnectionOptions) -> ExitCode {
-    quoit_cli::run(execute(arguments.action.as_ref().unwrap_or(&Action::Show), options))
-}
-
-async fn execute(action: &Action, options: &ConnectionOptions) -> Result<(), CommandError> {
+/// Runs the command.
+///
+/// # Errors
+/// See [`CommandError`].
+pub async fn execute(
+    arguments: &BackupArguments,
+    options: &ConnectionOptions,
+) -> Result<(), CommandError> {
     let output = Output::new(options.json);
-    match action {
+    match arguments.action.as_ref().unwrap_or(&Action::Show) {
         Action::Schedule(ScheduleArguments { every, keep, to, yes }) => {
             let destination = parse_destination(to)?;
             let policy =

@@ -13,6 +13,9 @@ use quoit_ring::{Address, NodeName};
 
 use crate::config::{Config, Resources};
 
+pub use quoit_cli::decoding::{imported_items, transactions};
+pub use quoit_http::decoding::{batches as http_batches, requests as http_requests};
+
 /// A check of a decoder, for any input.
 pub type Target = fn(&[u8]);
 
@@ -101,24 +104,4 @@ pub fn secrets(bytes: &[u8]) {
 /// The document of a data directory with the assignments of the shards.
 pub fn assignments(bytes: &[u8]) {
     crate::disks::check_document(bytes);
-}
-
-/// An HTTP request: its target and its headers.
-pub fn http_requests(bytes: &[u8]) {
-    quoit_http::decoding::requests(bytes);
-}
-
-/// The lines of an HTTP batch request.
-pub fn http_batches(bytes: &[u8]) {
-    quoit_http::decoding::batches(bytes);
-}
-
-/// A file with items for `quoit import`, and the manifests of an export from DynamoDB.
-pub fn imported_items(bytes: &[u8]) {
-    quoit_cli::decoding::imported_items(bytes);
-}
-
-/// The actions of `quoit transact` and of `POST /v1/transactions`.
-pub fn transactions(bytes: &[u8]) {
-    quoit_cli::decoding::transactions(bytes);
 }

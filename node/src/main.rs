@@ -26,27 +26,26 @@ use quoit_cli::{
 };
 use quoit_client::{NameResolver, with_sources};
 use quoit_nbd::VolumeArguments;
-use quoit_node::backup::BackupArguments;
+use quoit_node::backup::{self, BackupArguments};
 use quoit_node::ca::{self, CaCommand, CaError};
 use quoit_node::command_groups;
 use quoit_node::config::{Config, Resources, Source, environment};
 use quoit_node::manual::Shell;
 use quoit_node::ready::NotReady;
 use quoit_node::reload::request::{self, RequestError};
-use quoit_node::restore::RestoreArguments;
+use quoit_node::restore::{self, RestoreArguments};
 use quoit_node::serve::{ServeOptions, Served, check_files};
+use quoit_node::up::UpOptions;
 use rustix::fs::Mode;
 use serde_json::json;
 
-use crate::up_command::{UpArguments, up};
+use crate::up_command::up;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What `--version` prints after the name.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD"), ")");
-/// The default directory of `quoit up`. The client's commands also look for a cluster there.
-const UP_DIRECTORY: &str = "quoit-data";
 
 /// A leaderless, replicated key-value store.
 #[derive(Debug, Parser)]
@@ -61,7 +60,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Up(UpArguments),
+    Up(UpOptions),
     Serve(ServeArguments),
     Ready(ReadyArguments),
     Reload(ReloadArguments),
@@ -174,16 +173,6 @@ struct ReloadArguments {
     config: Vec<PathBuf>,
 }
 
-/// A failed command, by its exit code.
-enum Failure {
-    /// Exit code 2.
-    BadInput(Box<dyn Error>),
-    /// Exit code 3.
-    NotDone(Box<dyn Error>),
-    /// Exit code 4.
-    Unknown(Box<dyn Error>),
-}
-
 fn main() -> ExitCode {
     let mut arguments: Arguments = quoit_cli::parse_command_line();
     set_modes_of_new_files(&arguments.command);
@@ -197,22 +186,19 @@ fn main() -> ExitCode {
     {
         return exit_code(Err(ca_failure(error)));
     }
+    let connection = &arguments.connection;
     let result = match arguments.command {
-        Command::Data(command) => return quoit_cli::run(command.execute(&arguments.connection)),
-        Command::Volume(options) => return quoit_nbd::run(&options, &arguments.connection),
-        Command::Bench(options) => return quoit_bench::run(&options, &arguments.connection),
-        Command::Cluster(command) => return quoit_cli::run(command.execute(&arguments.connection)),
-        Command::Backup(options) => {
-            return quoit_node::backup::run(&options, &arguments.connection);
-        }
-        Command::Restore(options) => {
-            return quoit_node::restore::run(&options, &arguments.connection);
-        }
-        Command::Up(options) => up(options),
+        Command::Data(command) => return quoit_cli::run(command.execute(connection)),
+        Command::Volume(options) => return quoit_nbd::run(&options, connection),
+        Command::Bench(options) => return quoit_bench::run(&options, connection),
+        Command::Cluster(command) => return quoit_cli::run(command.execute(connection)),
+        Command::Backup(options) => return quoit_cli::run(backup::execute(&options, connection)),
+        Command::Restore(options) => return quoit_cli::run(restore::execute(&options, connection)),
+        Command::Up(options) => up(&options),
         Command::Serve(options) => serve(&options),
-        Command::Ready(options) => ready(options, arguments.connection.json),
-        Command::Reload(options) => reload(&options, arguments.connection.json),
-        Command::Ca(command) => ca::run(&command, &arguments.connection).map_err(ca_failure),
+        Command::Ready(options) => ready(options, connection.json),
+        Command::Reload(options) => reload(&options, connection.json),
+        Command::Ca(command) => ca::run(&command, connection).map_err(ca_failure),
         Command::Completions { shell } => {
             let script = quoit_node::manual::completions(Arguments::command(), shell);
             write_out(&script).map_err(not_done)
@@ -225,15 +211,10 @@ fn main() -> ExitCode {
 }
 
 /// Prints the error of a command.
-fn exit_code(result: Result<(), Failure>) -> ExitCode {
-    let (error, code) = match result {
-        Ok(()) => return ExitCode::SUCCESS,
-        Err(Failure::BadInput(error)) => (error, 2),
-        Err(Failure::NotDone(error)) => (error, 3),
-        Err(Failure::Unknown(error)) => (error, 4),
-    };
-    note(&format!("quoit: {}", with_sources(&*error)));
-    ExitCode::from(code)
+fn exit_code(result: Result<(), CommandError>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    note(&format!("quoit: {error}"));
+    error.exit_code()
 }
 
 /// Sets the umask, so that only the user of this program can use new data, snapshots, exports and keys, whatever the
@@ -270,7 +251,7 @@ fn suggest_this_program(command: &Command) {
     command::suggest_program(&called);
 }
 
-fn ready(options: ReadyArguments, json: bool) -> Result<(), Failure> {
+fn ready(options: ReadyArguments, json: bool) -> Result<(), CommandError> {
     let source = Source { file: options.config, resources: Resources::default() };
     let listen = source.load(&environment()).map_err(bad_input)?.http.written_listen();
     let runtime =
@@ -291,11 +272,11 @@ fn ready(options: ReadyArguments, json: bool) -> Result<(), Failure> {
     checked.map_err(not_done)
 }
 
-fn reload(options: &ReloadArguments, json: bool) -> Result<(), Failure> {
+fn reload(options: &ReloadArguments, json: bool) -> Result<(), CommandError> {
     for path in &options.config {
         let config = load_checked(&Source::file(path))?;
         let remark = request::reload(&config).map_err(|error| match error {
-            RequestError::Unknown { .. } => Failure::Unknown(error.into()),
+            RequestError::Unknown { .. } => CommandError::Unknown(with_sources(&error)),
             error => not_done(error),
         })?;
         let node = config.node.label();
@@ -310,7 +291,7 @@ fn reload(options: &ReloadArguments, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn serve(options: &ServeArguments) -> Result<(), Failure> {
+fn serve(options: &ServeArguments) -> Result<(), CommandError> {
     if options.check {
         return check(options);
     }
@@ -360,7 +341,7 @@ fn start_again() -> std::io::Error {
 
 /// `quoit serve --check`. If the instances of `quoit@.service` share the file, it is checked for each node of this
 /// host.
-fn check(options: &ServeArguments) -> Result<(), Failure> {
+fn check(options: &ServeArguments) -> Result<(), CommandError> {
     let environment = environment();
     let instances = options.config.as_ref().map(|path| Config::load_instances(path, &environment));
     let configs = match instances.transpose().map_err(bad_input)?.flatten() {
@@ -389,14 +370,14 @@ fn check(options: &ServeArguments) -> Result<(), Failure> {
 }
 
 /// Reads a configuration, and checks the files that it names.
-fn load_checked(source: &Source) -> Result<Config, Failure> {
+fn load_checked(source: &Source) -> Result<Config, CommandError> {
     let config = source.load(&environment()).map_err(bad_input)?;
     check_node(&config)?;
     Ok(config)
 }
 
 /// Checks the certificates and other files of a node, as a start would.
-fn check_node(config: &Config) -> Result<(), Failure> {
+fn check_node(config: &Config) -> Result<(), CommandError> {
     let checked = quoit_node::credentials::check(config, SystemTime::now());
     // systemd starts the node again after exit code 3, but not after 2.
     checked
@@ -404,17 +385,19 @@ fn check_node(config: &Config) -> Result<(), Failure> {
     check_files(config).map_err(bad_input)
 }
 
-fn bad_input(error: impl Into<Box<dyn Error>>) -> Failure {
-    Failure::BadInput(error.into())
+fn bad_input(error: impl Into<Box<dyn Error>>) -> CommandError {
+    CommandError::BadInput(with_sources(&*error.into()))
 }
 
-fn not_done(error: impl Into<Box<dyn Error>>) -> Failure {
-    Failure::NotDone(error.into())
+fn not_done(error: impl Into<Box<dyn Error>>) -> CommandError {
+    CommandError::NotDone(with_sources(&*error.into()))
 }
 
-fn ca_failure(error: CaError) -> Failure {
+fn ca_failure(error: CaError) -> CommandError {
     match error {
-        CaError::NotInForce(CommandError::Unknown(_)) => Failure::Unknown(error.into()),
+        CaError::NotInForce(CommandError::Unknown(_)) => {
+            CommandError::Unknown(with_sources(&error))
+        }
         _ if error.is_bad_input() => bad_input(error),
         _ => not_done(error),
     }

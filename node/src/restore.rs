@@ -25,7 +25,6 @@ mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ use clap::Args;
 use quoit_admin::stored_name;
 use quoit_cli::{
     CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, change_access,
-    note, remove_when_interrupted, run_to_end,
+    note, remove_when_interrupted,
 };
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, HybridTime, Key, Throttling, with_sources};
@@ -104,13 +103,11 @@ pub struct RestoreArguments {
     download: DownloadOptions,
 }
 
-/// Runs the command on a runtime of its own, prints its error on standard error, and returns the exit code (see
-/// `quoit_cli`).
-pub fn run(arguments: &RestoreArguments, options: &ConnectionOptions) -> ExitCode {
-    run_to_end(1, execute(arguments, options))
-}
-
-async fn execute(
+/// Runs the command.
+///
+/// # Errors
+/// See [`CommandError`].
+pub async fn execute(
     arguments: &RestoreArguments,
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {

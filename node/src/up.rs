@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use clap::Args;
 use quoit_ring::{NodeId, VnodeCount};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -40,7 +41,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use crate::config;
 use crate::serve::WAITS_TO_JOIN;
 
-pub use distance::parse_distance;
 pub use error::UpError;
 pub use fetch::{Fetched, fetch};
 pub use manual_nodes::ManualNode;
@@ -50,6 +50,8 @@ pub use prepare::{Prepared, PreparedNode, prepare};
 use process::{LogFile, Order, Started};
 use resize::has_left;
 
+/// The default directory of `quoit up`. The client's commands also look for a cluster there.
+pub const UP_DIRECTORY: &str = "quoit-data";
 /// Default number of nodes.
 pub const NODES: u16 = 3;
 /// Maximum number of nodes on one host.
@@ -76,24 +78,41 @@ const NOT_ASKED: &str = "not asked yet";
 /// Time between two searches of [`Cluster::watch`] for nodes that were started or ended by hand.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The options of `quoit up`. For an option that is `None`, the directory decides, or in a new one the default in
-/// parentheses.
-#[derive(Debug, Clone)]
+/// Start a cluster on this machine, until Ctrl-C.
+///
+/// The data is kept: the next start with the same directory continues with it.
+/// SIGHUP makes all nodes read their configurations and certificates again.
+/// A node that you start by hand with `quoit serve` belongs to the cluster too, and continues after Ctrl-C.
+// For an option that is `None`, the directory decides, or in a new one the default.
+#[derive(Debug, Clone, Args)]
 pub struct UpOptions {
-    /// The directory of the cluster.
+    /// The directory for data, configuration and certificates.
+    #[arg(long = "dir", value_name = "DIR", default_value = UP_DIRECTORY)]
     pub directory: PathBuf,
-    /// Number of nodes (3). In an existing directory, nodes join or leave until there are this many.
+    /// The number of nodes [default: 3]. In an existing directory, nodes join or leave until there are this many.
+    #[arg(long, value_name = "COUNT")]
     pub nodes: Option<u16>,
-    /// N, the number of replicas of each key (3, or the number of nodes if that is less).
+    /// N, the number of replicas of each key in each datacenter [default: 3, or the number of nodes if that is less].
+    #[arg(long = "rf", value_name = "COUNT")]
     pub replication: Option<u8>,
-    /// UDP port of the first node (7101).
+    /// The UDP port of the first node; the others follow; HTTP is 100 above, and S3 170 [default: 7101].
+    #[arg(long, visible_alias = "port", value_name = "PORT")]
     pub base_port: Option<u16>,
-    /// Q, the number of virtual nodes (1,024).
+    /// Q, the number of virtual nodes: a power of two [default: 1024].
+    #[arg(long, value_name = "COUNT", value_parser = parse_vnodes)]
     pub vnodes: Option<VnodeCount>,
-    /// Number of datacenters, dc1, dc2 and so on, over which the nodes are divided evenly (1).
+    /// The number of datacenters, dc1, dc2 and so on, over which the nodes are divided evenly [default: 1].
+    #[arg(long, value_name = "COUNT")]
     pub datacenters: Option<u16>,
-    /// Added to the round trip between nodes of different datacenters, with this start only (nothing).
+    /// Delay packets between datacenters, so that their round trip takes this much longer, such as 40ms. It may differ
+    /// at each start [default: no delay].
+    #[arg(long, value_name = "TIME", value_parser = distance::parse_distance)]
     pub distance: Option<Duration>,
+}
+
+fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
+    let count: u32 = text.parse().map_err(|error| format!("{error}"))?;
+    VnodeCount::new(count).map_err(|error| error.to_string())
 }
 
 /// A running cluster. If this is dropped, the nodes that it has started stop, because their standard input ends.

@@ -1,9 +1,7 @@
-//! The command `quoit up`: its arguments, and what it prints. This is a module of the program; `quoit_node::up` has the cluster.
+//! The command `quoit up`: what it prints, and when it stops. This is a module of the program; `quoit_node::up` has the cluster.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use clap::Args;
 use quoit_cli::{
     CommandError, command, count_of, node_rows, note, render_nodes_table, say, say_words,
 };
@@ -11,64 +9,18 @@ use quoit_client::{ClientBuilder, with_sources};
 use quoit_node::config::HttpSettings;
 use quoit_node::stop::{StopReason, StopSignals};
 use quoit_node::up::{
-    Cluster, Notice, PreparedNode, READY_TIMEOUT, UpError, UpOptions, parse_distance, prepare,
+    Cluster, Notice, PreparedNode, READY_TIMEOUT, UP_DIRECTORY, UpError, UpOptions, prepare,
 };
-use quoit_ring::{VnodeCount, VnodeCountError};
 
-use crate::{Failure, UP_DIRECTORY, bad_input, ca_failure, not_done};
+use crate::{bad_input, ca_failure, not_done};
 
-/// Start a cluster on this machine, until Ctrl-C.
-///
-/// The data is kept: the next start with the same directory continues with it.
-/// SIGHUP makes all nodes read their configurations and certificates again.
-/// A node that you start by hand with `quoit serve` belongs to the cluster too, and continues after Ctrl-C.
-#[derive(Debug, Args)]
-pub(crate) struct UpArguments {
-    /// The directory for data, configuration and certificates.
-    #[arg(long, value_name = "DIR", default_value = UP_DIRECTORY)]
-    dir: PathBuf,
-    /// The number of nodes [default: 3]. In an existing directory, nodes join or leave until there are this many.
-    #[arg(long, value_name = "COUNT")]
-    nodes: Option<u16>,
-    /// N, the number of replicas of each key in each datacenter [default: 3, or the number of nodes if that is less].
-    #[arg(long, value_name = "COUNT")]
-    rf: Option<u8>,
-    /// The UDP port of the first node; the others follow; HTTP is 100 above, and S3 170 [default: 7101].
-    #[arg(long, visible_alias = "port", value_name = "PORT")]
-    base_port: Option<u16>,
-    /// Q, the number of virtual nodes: a power of two [default: 1024].
-    #[arg(long, value_name = "COUNT", value_parser = parse_vnodes)]
-    vnodes: Option<VnodeCount>,
-    /// The number of datacenters, dc1, dc2 and so on, over which the nodes are divided evenly [default: 1].
-    #[arg(long, value_name = "COUNT")]
-    datacenters: Option<u16>,
-    /// Delay packets between datacenters, so that their round trip takes this much longer, such as 40ms. It may differ
-    /// at each start [default: no delay].
-    #[arg(long, value_name = "TIME", value_parser = parse_distance)]
-    distance: Option<Duration>,
-}
-
-fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
-    let count: u32 = text.parse().map_err(|error| format!("{error}"))?;
-    VnodeCount::new(count).map_err(|error: VnodeCountError| error.to_string())
-}
-
-pub(crate) fn up(arguments: UpArguments) -> Result<(), Failure> {
-    let options = UpOptions {
-        directory: arguments.dir,
-        nodes: arguments.nodes,
-        replication: arguments.rf,
-        base_port: arguments.base_port,
-        vnodes: arguments.vnodes,
-        datacenters: arguments.datacenters,
-        distance: arguments.distance,
-    };
+pub(crate) fn up(options: &UpOptions) -> Result<(), CommandError> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(not_done)?;
-    runtime.block_on(run_cluster(&options))
+    runtime.block_on(run_cluster(options))
 }
 
-async fn run_cluster(options: &UpOptions) -> Result<(), Failure> {
+async fn run_cluster(options: &UpOptions) -> Result<(), CommandError> {
     let prepared = prepare(options).map_err(up_failure)?;
     // Without --client, a command uses QUOIT_CLIENT. Another terminal may not have the same value.
     let is_default = options.directory == Path::new(UP_DIRECTORY);
@@ -131,12 +83,9 @@ async fn wait_for_stop(signals: &mut StopSignals, reload: impl Fn()) -> StopReas
 
 /// Prints the nodes, as a client sees them, and commands to try.
 async fn print_cluster(cluster: &Cluster) {
-    let builder = ClientBuilder::from_directory(cluster.client_directory());
-    let connected = match builder {
-        Ok(builder) => builder.connect().await,
-        Err(error) => Err(error),
-    };
-    match connected {
+    let connecting =
+        async { ClientBuilder::from_directory(cluster.client_directory())?.connect().await };
+    match connecting.await {
         Ok(client) => {
             let record = client.record();
             let mut rows = node_rows(&record, |_| "serving".to_owned());
@@ -187,7 +136,7 @@ async fn print_cluster(cluster: &Cluster) {
     ));
 }
 
-fn up_failure(error: UpError) -> Failure {
+fn up_failure(error: UpError) -> CommandError {
     match error {
         UpError::Option(_)
         | UpError::Contradiction { .. }

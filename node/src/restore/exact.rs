@@ -45,22 +45,14 @@ pub(super) async fn delete_others(
             if (is_newer && !is_cleared_first(table)) || is_wanted(&item.key)? {
                 continue;
             }
-            let gone = match &bucket {
-                Some(bucket) => {
-                    let key = String::from_utf8_lossy(&item.key.partition);
-                    bucket
-                        .delete(&key, &Condition::default())
-                        .await
-                        .map(drop)
-                        .map_err(CommandError::from)
-                }
-                None => table
-                    .delete(&item.key, &item.context)
-                    .await
-                    .map(drop)
-                    .map_err(CommandError::from),
-            };
-            gone.map_err(incomplete)?;
+            if let Some(bucket) = &bucket {
+                let key = String::from_utf8_lossy(&item.key.partition);
+                let gone = bucket.delete(&key, &Condition::default()).await;
+                gone.map_err(|error| incomplete(error.into()))?;
+            } else {
+                let gone = table.delete(&item.key, &item.context).await;
+                gone.map_err(|error| incomplete(error.into()))?;
+            }
             deleted += 1;
         }
     }

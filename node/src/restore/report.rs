@@ -15,6 +15,7 @@ use super::merge::MergeCounts;
 use super::write::{Refusals, Tally};
 
 /// The results, which are collected during the restore and shown at its end.
+#[derive(Default)]
 pub(super) struct Report {
     snapshot: String,
     nodes: Vec<String>,
@@ -59,23 +60,11 @@ impl Report {
             files,
             file_bytes,
             damaged_files: folders.damaged_files(),
-            at_risk: Vec::new(),
-            is_partial: false,
             warnings,
-            images: BTreeMap::new(),
-            unpublished: Vec::new(),
             tables,
             into: into.map(str::to_owned),
-            tallies: BTreeMap::new(),
-            counts: MergeCounts::default(),
-            refusals: Refusals::default(),
-            deleted: 0,
-            seconds: 0.0,
             has_access_rules: folders.record.access() != Access::NONE,
-            has_restored_access: false,
-            created: false,
-            is_dry: false,
-            has_inexact_expiry: false,
+            ..Self::default()
         }
     }
 

@@ -13,7 +13,7 @@ const VARIABLE: &str = "QUOIT_NODE_DISTANCE_MS";
 ///
 /// # Errors
 /// A text for people that says what to write.
-pub fn parse_distance(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_distance(text: &str) -> Result<Duration, String> {
     let parsed = match text.strip_suffix("ms") {
         Some(number) => number.parse().ok().map(Duration::from_millis),
         None => {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quoit_certificates::authority::AuthorityError;
@@ -132,4 +132,9 @@ pub enum UpError {
     /// No node runs any more.
     #[error("all nodes have died; their logs are log.txt in {}/n1 and so on", .0.display())]
     AllDied(PathBuf),
+}
+
+/// Turns an error of the system into that of a file. `action` is a participle.
+pub(super) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> UpError {
+    move |source| UpError::File { action, path: path.to_owned(), source }
 }

@@ -8,6 +8,7 @@ use quoit_cli::command;
 use quoit_ring::NodeId;
 use quoit_storage_files::disk::FileDisk;
 
+use super::error::failed;
 use super::{PreparedNode, UpError};
 
 /// A running node that this `quoit up` has not started.
@@ -30,11 +31,7 @@ impl ManualNode {
     }
 
     fn find_in(node: &PreparedNode, data_directory: &Path) -> Result<Option<Self>, UpError> {
-        let holder = FileDisk::holder(data_directory).map_err(|source| UpError::File {
-            action: "read",
-            path: data_directory.to_owned(),
-            source,
-        })?;
+        let holder = FileDisk::holder(data_directory).map_err(failed("read", data_directory))?;
         Ok(holder.map(|holder| Self {
             node: node.config.node.id,
             process: holder.process,

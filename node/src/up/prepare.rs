@@ -26,6 +26,7 @@ use quoit_certificates::authority::{
 use quoit_certificates::toml_text::address_list;
 use quoit_ring::{ClusterId, ClusterRecord, NodeId, VnodeCount};
 
+use super::error::failed;
 use super::manifest::{MANIFEST, Manifest};
 use super::resize::{record_of, resize};
 use super::{BASE_PORT, NODES, UpError, UpOptions, distance, ports};
@@ -173,9 +174,7 @@ fn lock(directory: &Path) -> Result<File, UpError> {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_RETRY_PAUSE),
-            Err(TryLockError::Error(source)) => {
-                return Err(UpError::File { action: "locked", path, source });
-            }
+            Err(TryLockError::Error(source)) => return Err(failed("locked", &path)(source)),
         }
     }
     Err(UpError::Busy(directory.to_owned()))
@@ -184,11 +183,8 @@ fn lock(directory: &Path) -> Result<File, UpError> {
 /// Refuses a directory that contains other things. A directory that does not exist yet is fine.
 fn check_place(directory: &Path) -> Result<(), UpError> {
     let entries = match fs::read_dir(directory) {
-        Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(source) => {
-            return Err(UpError::File { action: "read", path: directory.to_owned(), source });
-        }
+        entries => entries.map_err(failed("read", directory))?,
     };
     for entry in entries {
         let name = entry.map_err(failed("read", directory))?.file_name();
@@ -430,9 +426,4 @@ pub(super) fn write_whole(path: &Path, text: &str) -> Result<(), UpError> {
 
 fn temporary_name(name: &str) -> String {
     format!("{name}.new")
-}
-
-fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> UpError {
-    let path = path.to_owned();
-    move |source| UpError::File { action, path, source }
 }

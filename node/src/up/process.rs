@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 
+use super::error::failed;
 use super::prepare::is_of_one_node;
 use super::{PreparedNode, UpError, distance};
 
@@ -81,11 +82,7 @@ pub(super) fn start(
     distance: Option<Duration>,
     orders: watch::Receiver<Order>,
 ) -> Result<Started<impl Future<Output = io::Result<ExitStatus>> + Send + 'static>, UpError> {
-    let (file, log) = open_log(&node.log_path).map_err(|source| UpError::File {
-        action: "written",
-        path: node.log_path.clone(),
-        source,
-    })?;
+    let (file, log) = open_log(&node.log_path).map_err(failed("written", &node.log_path))?;
     let failed =
         |source| UpError::Start { node: node.config.node.id, program: program.to_owned(), source };
     let mut command = Command::new(program);
