@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{Connection, Endpoint};
+use quoit_client::runtime::Backoff;
 use quoit_client::{Client, ClientBuilder, Context, TableOptions};
 use quoit_node::up::fetch;
 use quoit_protocol::{ALPN_CLIENT, AskRecord, ClientRequest, Hello, PROTOCOL_VERSION};
@@ -45,9 +46,8 @@ const CROWD_ARRIVAL: Duration = Duration::from_secs(30);
 /// connections.
 const PAUSE_AFTER_CROWD: Duration = Duration::from_secs(5);
 const SOURCES: usize = 64;
-/// Minimum and maximum pause of a refused connection before the next attempt. The pause doubles each time.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses of a refused connection before its next attempts.
+const PAUSES: Backoff = Backoff::new(100, 10_000);
 /// Number of requests that a greedy connection writes before other tasks run.
 const GREEDY_BURST: usize = 64;
 
@@ -205,14 +205,16 @@ async fn crowd(count: usize, directory: &Path, node: SocketAddr) -> Result<(), F
         let (endpoint, counters) = (endpoints[number % SOURCES].clone(), Arc::clone(&counters));
         tasks.spawn(async move {
             let name = format!("node.{cluster}.quoit");
-            let mut pause = PAUSE_MIN;
+            let mut pauses = PAUSES;
             while Instant::now() < until {
                 let visit = visit(number, &endpoint, node, &name, &counters);
                 let was_accepted =
                     tokio::time::timeout_at(until.into(), visit).await.unwrap_or(true);
                 // A refused connection waits longer each time, as the client library does.
-                pause = if was_accepted { PAUSE_MIN } else { (2 * pause).min(PAUSE_MAX) };
-                tokio::time::sleep(pause).await;
+                if was_accepted {
+                    pauses = PAUSES;
+                }
+                tokio::time::sleep(pauses.pause()).await;
             }
         });
     }
@@ -236,12 +238,8 @@ async fn visit(
     name: &str,
     counters: &CrowdCounters,
 ) -> bool {
-    let connecting = endpoint.connect(node, name).map(|connecting| async { connecting.await.ok() });
-    let connection = match connecting {
-        Ok(connecting) => connecting.await,
-        Err(_) => None,
-    };
-    let Some(connection) = connection else {
+    let connecting = async { endpoint.connect(node, name).ok()?.await.ok() };
+    let Some(connection) = connecting.await else {
         counters.refused.fetch_add(1, Ordering::Relaxed);
         return false;
     };
