@@ -78,11 +78,7 @@ pub(crate) async fn run(
         Some(Action::Create { name, replicas, grace, code, quota }) => {
             let mut options = BucketOptions::default();
             (options.grace, options.code) = (grace.map(Into::into), *code);
-            match replicas.clone() {
-                Some(Replicas::Same(count)) => options.replication = Some(count),
-                Some(Replicas::Each(counts)) => options.datacenters = counts,
-                None => {}
-            }
+            (options.replication, options.datacenters) = Replicas::numbers(replicas.as_ref());
             let bucket = client.create_bucket(name, options).await?;
             show(&quota.complete(client, bucket.definition()).await?, output)
         }

@@ -8,7 +8,7 @@ use quoit_cli::{
     command, confirm, count_of, default_table_options, note, parse_size,
 };
 use quoit_client::TableKind;
-use quoit_client::{Client, Table, TableOptions, Throttling};
+use quoit_client::{Client, Table, Throttling};
 use quoit_volumes::{Error, check_size};
 use serde_json::json;
 
@@ -176,18 +176,13 @@ async fn create_table(
     name: &str,
     replicas: Option<&Replicas>,
 ) -> Result<Table, CommandError> {
-    let usual = default_table_options(client.record().members.len());
-    let (replication, datacenters) = match replicas {
-        None if client.record().table(name).is_some_and(|it| it.kind() == TableKind::Volumes) => {
-            return Ok(client.table(name).await?);
-        }
-        None => (usual.replication, &[][..]),
-        Some(Replicas::Same(count)) => (*count, &[][..]),
-        Some(Replicas::Each(counts)) => (usual.replication, &counts[..]),
-    };
-    client
-        .create_table_for_volumes(name, TableOptions { replication, ..usual }, datacenters)
-        .await?;
+    let exists = client.record().table(name).is_some_and(|it| it.kind() == TableKind::Volumes);
+    if !exists || replicas.is_some() {
+        let (replication, datacenters) = Replicas::numbers(replicas);
+        let mut options = default_table_options(client.record().members.len());
+        options.replication = replication.unwrap_or(options.replication);
+        client.create_table_for_volumes(name, options, &datacenters).await?;
+    }
     Ok(client.table(name).await?)
 }
 

@@ -71,29 +71,14 @@ impl CreateArguments {
         } else {
             ConflictPolicy::Latest
         };
+        let (replication, _) = Replicas::numbers(self.replicas.as_ref());
         TableOptions {
-            replication: self.replication().unwrap_or(default_table_options(members).replication),
+            replication: replication.unwrap_or(default_table_options(members).replication),
             read_level: self.read,
             write_level: self.write,
             policy: self.policy.unwrap_or(usual),
             ttl_ms: self.ttl.map(TimeToLive::as_millis),
             sloppy: self.sloppy,
-        }
-    }
-
-    fn replication(&self) -> Option<u8> {
-        match self.replicas {
-            Some(Replicas::Same(replication)) => Some(replication),
-            Some(Replicas::Each(_)) | None => None,
-        }
-    }
-
-    fn datacenters(&self) -> Vec<(String, u8)> {
-        match &self.replicas {
-            Some(Replicas::Each(numbers)) => {
-                numbers.iter().map(|(name, replicas)| (name.clone(), *replicas)).collect()
-            }
-            Some(Replicas::Same(_)) | None => Vec::new(),
         }
     }
 }
@@ -121,13 +106,14 @@ async fn send(
     arguments: &CreateArguments,
     options: TableOptions,
 ) -> Result<Arc<ClusterRecord>, CommandError> {
-    let (name, datacenters) = (&arguments.name, arguments.datacenters());
+    let name = &arguments.name;
+    let (replication, datacenters) = Replicas::numbers(arguments.replicas.as_ref());
     let feed =
         arguments.feed.change()?.filter(|change| matches!(change, TrackingChange::EnableFeed(_)));
     let kind = if let Some(partition) = arguments.key.clone() {
         let keys = SchemaKeys { partition, sort: arguments.sort.clone() };
         let schema = new_schema(name, keys, arguments.ttl_attribute.clone(), &options)?;
-        NewKind::Items { schema, replication: arguments.replication() }
+        NewKind::Items { schema, replication }
     } else if !arguments.ordered {
         NewKind::Plain
     } else if options.policy == ConflictPolicy::Register {

@@ -13,6 +13,17 @@ pub enum Replicas {
     Each(Vec<(String, u8)>),
 }
 
+impl Replicas {
+    /// The number for all datacenters and the numbers of single ones, as a new table takes them. Without `--n`, it has neither.
+    pub fn numbers(given: Option<&Self>) -> (Option<u8>, Vec<(String, u8)>) {
+        match given {
+            None => (None, Vec::new()),
+            Some(Self::Same(count)) => (Some(*count), Vec::new()),
+            Some(Self::Each(counts)) => (None, counts.clone()),
+        }
+    }
+}
+
 impl From<Replicas> for quoit_ring::Replicas {
     fn from(replicas: Replicas) -> Self {
         match replicas {
