@@ -109,21 +109,16 @@ fn table_json(record: &ClusterRecord, table: &Table, sizes: &TableSizes, rates: 
 
 #[cfg(test)]
 mod tests {
-    use quoit_protocol::status::{StorageStatus, TableStatus};
+    use quoit_protocol::status::TableStatus;
     use quoit_ring::assignment::initial_record;
-    use quoit_ring::{ClusterId, Epoch, Member, RingKey, TableId, TableOptions, VnodeCount, Zone};
+    use quoit_ring::{ClusterId, Epoch, RingKey, TableId, TableOptions, VnodeCount};
 
     use super::*;
+    use crate::sample;
 
     /// Three members, and the table `carts` with three replicas.
     fn record() -> ClusterRecord {
-        let member = |id: u16| Member {
-            id: NodeId(u64::from(id)),
-            address: ([127, 0, 0, 1], 7_400 + id).into(),
-            zone: Zone { datacenter: "d".into(), rack: format!("r{id}") },
-            capacity: 1,
-        };
-        let members = (1..=3).map(member).collect();
+        let members = (1..=3).map(sample::member).collect();
         let vnodes = VnodeCount::new(64).unwrap();
         let mut record = initial_record(ClusterId(1), RingKey(1, 2), vnodes, 3, members).unwrap();
         let options = TableOptions::default();
@@ -135,30 +130,17 @@ mod tests {
     fn status(id: u64, uptime_ms: u64, writes: u64) -> (NodeId, NodeStatus) {
         let counters = [table_counter(TableId(1), true), ring_part_counter(RING_PARTS - 1)];
         let status = NodeStatus {
-            jobs: Vec::new(),
-            node: NodeId(id),
-            state: "serving".into(),
-            problems: Vec::new(),
             epoch: Epoch(1),
-            boot_count: 1,
             uptime_ms,
-            version: "0.1.0".into(),
-            members: Vec::new(),
             tables: vec![TableStatus {
                 table: TableId(1),
                 live_keys: 30,
                 tombstones: 0,
                 bytes: 3_000,
             }],
-            storage: StorageStatus::default(),
             counters: counters.map(|name| (name, writes)).to_vec(),
-            incarnation: 1,
             replica_vnodes: 64,
-            recovering_vnodes: 0,
-            hints: Vec::new(),
-            scrub: Default::default(),
-            repair: None,
-            activity: None,
+            ..sample::status(id, &[])
         };
         (NodeId(id), status)
     }

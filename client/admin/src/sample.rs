@@ -23,12 +23,6 @@ use crate::status::ClusterView;
 
 /// Returns a record with three members, four virtual nodes and two tables.
 pub fn record() -> ClusterRecord {
-    let member = |id: u16| Member {
-        id: NodeId(u64::from(id)),
-        address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
-        zone: Zone { datacenter: "local".into(), rack: format!("rack{id}") },
-        capacity: 1,
-    };
     let carts = TableOptions {
         write_level: Level::All,
         policy: ConflictPolicy::Siblings,
@@ -55,21 +49,24 @@ pub fn record() -> ClusterRecord {
     }
 }
 
+/// Returns a member in a rack of its own.
+pub(crate) fn member(id: u16) -> Member {
+    Member {
+        id: NodeId(u64::from(id)),
+        address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
+        zone: Zone { datacenter: "local".into(), rack: format!("rack{id}") },
+        capacity: 1,
+    }
+}
+
 /// Returns a record as clients get it, with n1 to n3 in dc1 and n4 to n6 in dc2, which count separately. The first table
 /// has three replicas of each key in both, the second one has three and two.
 pub fn separate_record() -> ClusterRecord {
     let mut record = record();
-    let model = record.members[0].clone();
-    let member = |id: u16| Member {
-        id: NodeId(u64::from(id)),
-        address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
-        zone: Zone {
-            datacenter: if id <= 3 { "dc1" } else { "dc2" }.into(),
-            rack: format!("rack{id}"),
-        },
-        ..model.clone()
-    };
     record.members = (1..=6).map(member).collect();
+    for member in &mut record.members {
+        member.zone.datacenter = if member.id.0 <= 3 { "dc1" } else { "dc2" }.into();
+    }
     record.owners = vec![
         vec![0, 1, 2, 3, 4, 5],
         vec![1, 2, 0, 4, 5, 3],
@@ -135,12 +132,7 @@ pub fn staged(changes: Vec<Staged>) -> ClusterRecord {
 
 /// Returns the change with which a node joins [`record`], in a rack of its own.
 pub fn join_of(id: u16) -> Staged {
-    Staged::Join(Member {
-        id: NodeId(u64::from(id)),
-        address: SocketAddr::from(([127, 0, 0, 1], 7_400 + id)),
-        zone: Zone { datacenter: "local".into(), rack: format!("rack{id}") },
-        capacity: 1,
-    })
+    Staged::Join(member(id))
 }
 
 /// Returns disks on which members 1 to 3 have 100 bytes in each virtual node, and 3 GiB of free disk.
@@ -232,12 +224,7 @@ pub fn overview() -> ClusterOverview {
         },
     };
     let active = |id| NodeStatus { activity: Some(Box::new(activity.clone())), ..status(id, &[3]) };
-    ClusterOverview::of(ClusterView {
-        record: record().into(),
-        answers: [1, 2].map(|id| (NodeId(id), active(id))).into(),
-        silent: [(NodeId(3), "no answer within 9 ms".into())].into(),
-        changes: Default::default(),
-    })
+    ClusterOverview::of(view(vec![active(1), active(2)], &[3]))
 }
 
 /// Returns a value that was written a second after the beginning of 1970.

@@ -115,12 +115,7 @@ mod tests {
             ("hints_table_dropped".to_owned(), 176),
             ("writes".to_owned(), 9),
         ];
-        ClusterView {
-            record: sample::record().into(),
-            answers: [(NodeId(1), status)].into(),
-            silent: [(NodeId(3), "no answer".to_owned())].into(),
-            changes: Default::default(),
-        }
+        sample::view(vec![status], &[3])
     }
 
     #[test]

@@ -128,7 +128,6 @@ fn scrub_json(view: &ClusterView) -> Value {
 #[cfg(test)]
 mod tests {
     use quoit_admin::sample;
-    use quoit_ring::NodeId;
 
     use super::*;
 
@@ -147,12 +146,7 @@ mod tests {
             dropped: 360,
             ..ScrubStatus::default()
         };
-        let view = ClusterView {
-            record: sample::record().into(),
-            answers: statuses.map(|status| (status.node, status)).into(),
-            silent: [(NodeId(3), "no answer".to_owned())].into(),
-            changes: Default::default(),
-        };
+        let view = sample::view(statuses.into(), &[3]);
         let text = render(&view, 100_000);
         assert!(
             text.contains("n1    50.5 %  10s ago  40s ago     3.0 MiB             3        2"),

@@ -417,24 +417,13 @@ fn table_json(table: &Table) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use quoit_admin::sample;
-    use quoit_ring::NodeId;
 
     use super::*;
 
     fn view(answering: &[u64]) -> ClusterView {
-        let (mut answers, mut silent) = (BTreeMap::new(), BTreeMap::new());
-        for member in &sample::record().members {
-            if answering.contains(&member.id.0) {
-                answers.insert(member.id, sample::status(member.id.0, &[]));
-            } else {
-                silent.insert(member.id, "no answer".to_owned());
-            }
-        }
-        let changes = Default::default();
-        ClusterView { record: sample::record().into(), answers, silent, changes }
+        let silent = Vec::from_iter((1..=3).filter(|id| !answering.contains(id)));
+        sample::view(answering.iter().map(|id| sample::status(*id, &[])).collect(), &silent)
     }
 
     #[test]
@@ -483,13 +472,8 @@ mod tests {
             (&uneven["n"], &uneven["datacenters"]),
             (&json!(3), &json!({"dc1": 3, "dc2": 2}))
         );
-        let answers = (1..=6).map(|id| (NodeId(id), sample::status(id, &[])));
-        let view = ClusterView {
-            record: record.into(),
-            answers: answers.collect(),
-            silent: BTreeMap::new(),
-            changes: Default::default(),
-        };
+        let answers = (1..=6).map(|id| sample::status(id, &[])).collect();
+        let view = ClusterView { record: record.into(), ..sample::view(answers, &[]) };
         // Six nodes have the sample's 34,924 keys of the first table, which has six replicas of each.
         assert_eq!(
             render(&view),

@@ -5,7 +5,6 @@ use quoit_protocol::backup::{BACKUP_AGE_SECONDS, BACKUP_INTERVAL_SECONDS, BACKUP
 use quoit_ring::{Naming, TableId, VnodeIndex};
 
 use super::*;
-use crate::members::Changes;
 use crate::sample;
 
 fn key(name: &[u8]) -> ShownKey {
@@ -32,12 +31,7 @@ fn status(id: u64, per_second: u64, p99_us: u64, age_ms: u64) -> NodeStatus {
 
 fn overview() -> ClusterOverview {
     let answers = [status(1, 100, 900, 5), status(2, 50, 2_000, 3)];
-    ClusterOverview::of(ClusterView {
-        record: sample::record().into(),
-        answers: answers.map(|status| (status.node, status)).into(),
-        silent: [(NodeId(3), "no answer".to_owned())].into(),
-        changes: Changes::default(),
-    })
+    ClusterOverview::of(sample::view(answers.into(), &[3]))
 }
 
 #[test]

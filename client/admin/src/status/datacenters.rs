@@ -97,14 +97,8 @@ mod tests {
     fn view(answering: &[u64]) -> ClusterView {
         let (answering, silent): (Vec<u64>, Vec<u64>) =
             (1..=6).partition(|id| answering.contains(id));
-        let answers = answering.iter().map(|id| (NodeId(*id), sample::status(*id, &silent)));
-        let why = "no answer within 9 ms".to_owned();
-        ClusterView {
-            record: sample::separate_record().into(),
-            answers: answers.collect(),
-            silent: silent.iter().map(|id| (NodeId(*id), why.clone())).collect(),
-            changes: Default::default(),
-        }
+        let answers = answering.iter().map(|id| sample::status(*id, &silent)).collect();
+        ClusterView { record: sample::separate_record().into(), ..sample::view(answers, &silent) }
     }
 
     #[test]

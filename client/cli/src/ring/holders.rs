@@ -156,12 +156,7 @@ mod tests {
 
     /// Nodes 2 and 3 answer, and see node 1 as down.
     fn view() -> ClusterView {
-        ClusterView {
-            record: sample::record().into(),
-            answers: [2, 3].map(|id| (NodeId(id), sample::status(id, &[1]))).into(),
-            silent: [(NodeId(1), "no answer".to_owned())].into(),
-            changes: Default::default(),
-        }
+        sample::view(vec![sample::status(2, &[1]), sample::status(3, &[1])], &[1])
     }
 
     #[test]
