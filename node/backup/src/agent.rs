@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 
 use quoit_ring::backup::BackupTime;
 use quoit_ring::{ClusterRecord, NodeId, with_sources};
+use quoit_storage_files::snapshot::SnapshotFile;
 
 use crate::error::BackupError;
 use crate::log_target;
 use crate::name::name_of;
-use crate::part::{Part, PartFile};
+use crate::part::Part;
 use crate::rules::{self, Retention};
 use crate::series::{Folder, Meter, Series};
 use crate::survey::{Listing, Short, Stock, Survey};
@@ -45,7 +46,7 @@ pub(crate) trait Spool {
     fn discard(&self, time: BackupTime) -> Result<(), BackupError>;
 
     /// Has a damaged file repaired.
-    fn report_damage(&self, file: &PartFile);
+    fn report_damage(&self, file: &SnapshotFile);
 
     /// All files that a pending or a later part can have, as far as they exist yet.
     fn hold(&self) -> Result<Held, BackupError>;
@@ -351,7 +352,7 @@ impl NodeFolder<'_> {
     fn replace(
         &self,
         object: &str,
-        file: &PartFile,
+        file: &SnapshotFile,
         path: &Path,
         stock: &Stock,
         meter: Meter<'_>,

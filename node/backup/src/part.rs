@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::backup::BackupTime;
 use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, VnodeCount, VnodeIndex};
-use quoit_storage_files::snapshot::split_file_name;
+use quoit_storage_files::snapshot::{SnapshotFile, split_file_name};
 use serde::{Deserialize, Serialize};
 
 use crate::name::name_of;
@@ -21,20 +21,10 @@ pub(crate) struct Part {
     pub(crate) record: ClusterRecord,
     pub(crate) distrust: Distrust,
     /// All files of the snapshot's folder. A program that knows no shards refuses the names of files in a shard's folder.
-    pub(crate) files: Vec<PartFile>,
+    pub(crate) files: Vec<SnapshotFile>,
     /// The hold under which the part was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hold: Option<Epoch>,
-}
-
-/// One file of a part.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PartFile {
-    /// The path of the file in the snapshot's folder.
-    pub(crate) name: String,
-    pub(crate) bytes: u64,
-    /// The xxh3-128 of the file, in 32 hexadecimal digits.
-    pub(crate) checksum: String,
 }
 
 /// The data that a node did not trust, as groups of placements and of the virtual nodes in which these were distrusted.
@@ -51,7 +41,7 @@ impl Part {
     /// `None` if the bytes are no manifest, or if the manifest names a file outside of its folder.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let part: Self = quoit_protocol::decode(bytes).ok()?;
-        (part.record.check().is_ok() && part.files.iter().all(PartFile::is_valid)).then_some(part)
+        (part.record.check().is_ok() && part.files.iter().all(is_valid)).then_some(part)
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -59,44 +49,32 @@ impl Part {
     }
 
     /// The name of each object, with its file. An object that several shards share comes once.
-    pub(crate) fn objects(&self) -> impl Iterator<Item = (String, &PartFile)> {
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (String, &SnapshotFile)> {
         let mut seen = BTreeSet::new();
-        let all = self.files.iter().map(|file| (file.object(self.time), file));
+        let all = self.files.iter().map(|file| (object_of(file, self.time), file));
         all.filter(move |(object, _)| seen.insert(object.clone()))
     }
 }
 
-impl PartFile {
-    /// The name of the file's object in the backup of this time.
-    ///
-    /// Backups share table files. Their numbers repeat among shards, and after a node has lost its disk, so the name has the
-    /// checksum too. It leaves out the shard, so that no file is uploaded again because a split has given it to several shards. The
-    /// few other files are never shared: the same content may come back, after its object's deletion was requested.
-    pub(crate) fn object(&self, time: BackupTime) -> String {
-        match split_file_name(&self.name).1.strip_prefix(TABLES) {
-            Some(number) => format!("{number}-{}", self.checksum),
-            None => format!("{}.{}-{}", name_of(time), self.name.replace('/', "."), self.checksum),
-        }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn is_table(&self) -> bool {
-        split_file_name(&self.name).1.starts_with(TABLES)
-    }
-
-    fn is_valid(&self) -> bool {
-        let (_, name) = split_file_name(&self.name);
-        let name = name.strip_prefix(TABLES).unwrap_or(name);
-        name.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
-            && self.checksum.len() == 32
-            && self.checksum.bytes().all(|it| it.is_ascii_hexdigit())
+/// The name of a file's object in the backup of this time.
+///
+/// Backups share table files. Their numbers repeat among shards, and after a node has lost its disk, so the name has the
+/// checksum too. It leaves out the shard, so that no file is uploaded again because a split has given it to several shards. The
+/// few other files are never shared: the same content may come back, after its object's deletion was requested.
+pub(crate) fn object_of(file: &SnapshotFile, time: BackupTime) -> String {
+    match split_file_name(&file.name).1.strip_prefix(TABLES) {
+        Some(number) => format!("{number}-{}", file.checksum),
+        None => format!("{}.{}-{}", name_of(time), file.name.replace('/', "."), file.checksum),
     }
 }
 
-/// Formats a checksum as snapshots do.
-pub(crate) fn checksum_text(checksum: u128) -> String {
-    format!("{checksum:032x}")
+fn is_valid(file: &SnapshotFile) -> bool {
+    let (_, name) = split_file_name(&file.name);
+    let name = name.strip_prefix(TABLES).unwrap_or(name);
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))
+        && file.checksum.len() == 32
+        && file.checksum.bytes().all(|it| it.is_ascii_hexdigit())
 }
 
 impl Distrust {

@@ -16,14 +16,14 @@ use std::time::Duration;
 use quoit_admin::names_text;
 use quoit_ring::backup::{BackupTime, Destination};
 use quoit_ring::{ClusterRecord, NodeId};
-use quoit_storage_files::snapshot::Manifest;
+use quoit_storage_files::snapshot::{Manifest, SnapshotFile, checksum_text};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::bucket::{Bucket, Entries};
 use crate::error::BackupError;
 use crate::key::{PLAIN, Protection, label_in};
 use crate::name::{name_of, parse_name};
-use crate::part::{Part, PartFile, checksum_text};
+use crate::part::Part;
 use crate::patience::Patience;
 use crate::sealing::{self, FRAME_BYTES, Opener, Sealer, Sink};
 use crate::settings::BackupSettings;
@@ -249,7 +249,7 @@ impl Series {
     pub(crate) fn put_file(
         &self,
         (node, object): (NodeId, &str),
-        file: &PartFile,
+        file: &SnapshotFile,
         source: &Path,
         meter: Meter<'_>,
     ) -> Result<(), BackupError> {
@@ -282,7 +282,7 @@ impl Series {
     pub(crate) fn get_file(
         &self,
         (node, object): (NodeId, &str),
-        file: &PartFile,
+        file: &SnapshotFile,
         sink: Sink<'_>,
     ) -> Result<(), BackupError> {
         let path = self.path(node, Folder::Files, object);

@@ -9,7 +9,8 @@ use std::time::Duration;
 use quoit_ring::backup::BackupTime;
 use quoit_ring::with_sources;
 use quoit_storage_files::snapshot::{
-    MANIFEST_FILE, Manifest, Snapshot, SnapshotError, SnapshotName, Snapshots,
+    MANIFEST_FILE, Manifest, Snapshot, SnapshotError, SnapshotFile, SnapshotName, Snapshots,
+    checksum_text,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -17,7 +18,7 @@ use crate::agent::{Held, Spool};
 use crate::error::BackupError;
 use crate::log_target;
 use crate::name::{name_of, parse_name};
-use crate::part::{Distrust, Part, PartFile, checksum_text};
+use crate::part::{Distrust, Part, object_of};
 use crate::rules;
 use crate::service::Host;
 
@@ -91,16 +92,15 @@ impl Spool for SnapshotSpool {
         let path = folder.join(MANIFEST_FILE);
         let own = fs::read(&path).map_err(|error| BackupError::unreadable(&path, &error))?;
         let (node, manifest) = (snapshot.manifest.node(), snapshot.manifest);
-        let files = manifest.files.into_iter().map(|it| (it.name, it.bytes, it.checksum));
-        let own = (MANIFEST_FILE.to_owned(), own.len() as u64, checksum_text(xxh3_128(&own)));
-        let files =
-            files.chain([own]).map(|(name, bytes, checksum)| PartFile { name, bytes, checksum });
+        let checksum = checksum_text(xxh3_128(&own));
+        let own =
+            SnapshotFile { name: MANIFEST_FILE.to_owned(), bytes: own.len() as u64, checksum };
         let part = Part {
             time,
             node: node.expect("the manifest was checked"),
             distrust: Distrust::new(manifest.record.vnodes, is_trusted),
             record: manifest.record,
-            files: files.collect(),
+            files: manifest.files.into_iter().chain([own]).collect(),
             hold: manifest.hold,
         };
         Ok((part, folder))
@@ -125,7 +125,7 @@ impl Spool for SnapshotSpool {
         }
     }
 
-    fn report_damage(&self, file: &PartFile) {
+    fn report_damage(&self, file: &SnapshotFile) {
         self.host.report_damage(&file.name, &file.checksum);
     }
 
@@ -145,7 +145,7 @@ impl Spool for SnapshotSpool {
             for table in &tables.tables {
                 let (name, checksum) = (table.name.clone(), checksum_text(table.checksum));
                 // The object of a table file has the same name in all backups and all shards.
-                let object = PartFile { name, bytes: 0, checksum }.object(BackupTime(0));
+                let object = object_of(&SnapshotFile { name, bytes: 0, checksum }, BackupTime(0));
                 held.paths.insert(object, tables.directory.join(&table.name));
             }
         }

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quoit_protocol::backup::{Inventory, ListedBackup};
 use quoit_ring::backup::BackupTime;
 use quoit_ring::{ClusterRecord, NodeId, TableId};
+use quoit_storage_files::snapshot::SnapshotFile;
 
 use crate::error::BackupError;
-use crate::part::{Part, PartFile};
+use crate::part::{Part, object_of};
 use crate::rules::{self, Choice};
 use crate::sealing::sealed_bytes;
 use crate::series::{Folder, Series};
@@ -23,7 +24,7 @@ pub(crate) struct Listing(pub(crate) BTreeMap<NodeId, NodeListing>);
 
 /// The backups that are not complete. Each has the nodes of its parts, with a bad file of each flawed part. Only a further part, or the
 /// repair of such a file, can complete the backup.
-pub(crate) type Short = BTreeMap<BackupTime, BTreeMap<NodeId, Option<PartFile>>>;
+pub(crate) type Short = BTreeMap<BackupTime, BTreeMap<NodeId, Option<SnapshotFile>>>;
 
 /// The manifests and the marks in one node's folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +62,7 @@ impl Stock {
     }
 
     /// What is wrong with the object of a file; `None` if a backup may rely on it.
-    pub(crate) fn flaw(&self, object: &str, file: &PartFile) -> Option<&'static str> {
+    pub(crate) fn flaw(&self, object: &str, file: &SnapshotFile) -> Option<&'static str> {
         match self.objects.get(object) {
             None => Some("is missing"),
             Some(bytes) if *bytes != sealed_bytes(file.bytes) => Some("has the wrong length"),
@@ -183,7 +184,7 @@ impl<'a> Survey<'a> {
         };
         for (node, file) in parts {
             if let Some(file) = file
-                && self.stock(*node)?.flaw(&file.object(time), file).is_none()
+                && self.stock(*node)?.flaw(&object_of(file, time), file).is_none()
             {
                 return Ok(false);
             }
@@ -228,17 +229,13 @@ impl<'a> Survey<'a> {
 
 /// The backups of a series with only their times. Reads no manifest.
 pub(crate) fn outline(series: &Series) -> Result<Inventory, BackupError> {
-    let unexamined = |time| {
-        let choice = Choice { nodes: Vec::new(), shortage: Some("it was not examined".to_owned()) };
-        Backup {
-            time,
-            parts: Vec::new(),
-            unusable: Vec::new(),
-            choice,
-            flawed: Vec::new(),
-            tables: None,
-        }
-        .listed()
+    let unexamined = |time| ListedBackup {
+        time,
+        shortage: Some("it was not examined".to_owned()),
+        nodes: Vec::new(),
+        unusable: Vec::new(),
+        files: 0,
+        bytes: 0,
     };
     let backups = Listing::of(series)?.times().into_iter().map(unexamined).collect();
     Ok(Inventory { series: series.name().to_owned(), backups, ..Inventory::default() })

@@ -36,6 +36,7 @@ use xxhash_rust::xxh3::xxh3_128;
 pub use annexes::remove_orphans;
 pub use manifest::{
     MANIFEST_FILE, Manifest, ManifestError, NameError, SnapshotFile, SnapshotName, TablePolicy,
+    checksum_text,
 };
 pub use quoit_storage::store::FrozenShards;
 pub use read::{FileDamage, ReadError, Snapshot};
@@ -43,7 +44,7 @@ pub use shards::split_file_name;
 
 use crate::file_operations::{FileOperations, FileSystem};
 use crate::tables::HeldTables;
-use manifest::{SHARDED_FORMAT, checksum_text};
+use manifest::SHARDED_FORMAT;
 use shards::{count_of, folder_of};
 
 /// Maximum number of snapshots.

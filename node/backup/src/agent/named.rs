@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::backup::BackupTime;
 use quoit_ring::{NodeId, with_sources};
+use quoit_storage_files::snapshot::SnapshotFile;
 
 use crate::error::BackupError;
 use crate::log_target;
 use crate::name::name_of;
-use crate::part::PartFile;
 use crate::series::Series;
 
 /// What the manifests in a node's folder name.
 #[derive(Default)]
 pub(super) struct Named {
     /// The files by the names of their objects, each with the last backup that has it.
-    pub(super) files: BTreeMap<String, (PartFile, BackupTime)>,
+    pub(super) files: BTreeMap<String, (SnapshotFile, BackupTime)>,
     /// Whether a manifest cannot be read. It may name any file.
     pub(super) has_unreadable: bool,
     /// The manifests whose files are in `files`.

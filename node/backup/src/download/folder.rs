@@ -14,7 +14,7 @@ use quoit_storage_files::snapshot::{
 
 use crate::error::BackupError;
 use crate::name::name_of;
-use crate::part::{Part, PartFile};
+use crate::part::{Part, object_of};
 use crate::series::Series;
 
 /// The download of one part.
@@ -39,15 +39,17 @@ impl Transfer<'_> {
         }
         let mut downloaded = BTreeMap::<String, PathBuf>::new();
         let mut damage = None;
-        let provide = |files: Vec<&PartFile>| {
-            let sizes =
-                BTreeMap::from_iter(files.iter().map(|it| (it.object(self.part.time), it.bytes)));
+        let provide = |files: Vec<&SnapshotFile>| {
+            let sizes = BTreeMap::from_iter(
+                files.iter().map(|it| (object_of(it, self.part.time), it.bytes)),
+            );
             let bytes = sizes.into_values().fold(0, u64::saturating_add);
             self.room.claim(bytes).map_err(BackupError::io("filled", &self.folder))?;
             for file in files {
                 let path = self.folder.join(&file.name);
                 // Shards share the files from before their split.
-                if let Some(twin) = downloaded.insert(file.object(self.part.time), path.clone()) {
+                if let Some(twin) = downloaded.insert(object_of(file, self.part.time), path.clone())
+                {
                     let linked =
                         fs::hard_link(&twin, &path).or_else(|_| fs::copy(&twin, &path).map(drop));
                     linked.map_err(BackupError::io("written", &path))?;
@@ -66,10 +68,10 @@ impl Transfer<'_> {
     }
 
     /// Writes as much of a file as its object has. Returns the damage of the object, if there is any.
-    fn fetch(&self, file: &PartFile, path: &Path) -> Result<Option<String>, BackupError> {
+    fn fetch(&self, file: &SnapshotFile, path: &Path) -> Result<Option<String>, BackupError> {
         let unwritable = BackupError::io("written", path);
         let mut target = File::create(path).map_err(&unwritable)?;
-        let object = file.object(self.part.time);
+        let object = object_of(file, self.part.time);
         let fetched = self.series.get_file((self.part.node, &object), file, &mut |piece| {
             (self.on_bytes)(piece.len() as u64);
             target.write_all(piece).map_err(&unwritable)
@@ -89,8 +91,6 @@ impl Transfer<'_> {
     fn manifest(&self) -> io::Result<Vec<u8>> {
         let part = self.part;
         let files = part.files.iter().filter(|file| file.name != MANIFEST_FILE).cloned();
-        let files =
-            files.map(|PartFile { name, bytes, checksum }| SnapshotFile { name, bytes, checksum });
         let shards = self.stores().iter().filter(|store| !store.is_empty()).count();
         let manifest = Manifest {
             format: Manifest::FORMAT,

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quoit_storage_files::snapshot::{SnapshotFile, checksum_text};
+
 use super::bucket::Fault;
 use super::world::{KEEP_SECONDS, World};
 use super::{N1, backed_up};
 use crate::agent::{Spool, make_room};
-use crate::part::{PartFile, checksum_text};
 use crate::sealing::FRAME_BYTES;
 use crate::series::Series;
 use crate::{BackupError, Wanted, download, find, inventory, verify};
@@ -78,7 +79,7 @@ fn a_file_that_is_read_again_arrives_once() {
     let source = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&source, &content).expect("written");
     let checksum = checksum_text(xxhash_rust::xxh3::xxh3_128(&content));
-    let file = PartFile { name: "tables/1".to_owned(), bytes: content.len() as u64, checksum };
+    let file = SnapshotFile { name: "tables/1".to_owned(), bytes: content.len() as u64, checksum };
     let (series, mut got) = (patient(&world, 3).0, Vec::new());
     series.put_file((N1, "1"), &file, source.path(), &mut |_| Ok(())).expect("no faults");
     world.bucket.script([("GET", "/files/", Fault::Cut)]);

@@ -12,6 +12,7 @@ use quoit_ring::layout::separated;
 use quoit_ring::{
     ClusterRecord, Level, Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeIndex, Zone,
 };
+use quoit_storage_files::snapshot::{SnapshotFile, checksum_text};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -19,7 +20,7 @@ use super::bucket::MemoryBucket;
 use crate::agent::{Agent, Held, Spool, Step};
 use crate::error::BackupError;
 use crate::key::Protection;
-use crate::part::{Distrust, Part, PartFile, checksum_text};
+use crate::part::{Distrust, Part, object_of};
 use crate::rules::{Timetable, surplus};
 use crate::series::Series;
 use crate::{Wanted, download, find, inventory};
@@ -58,7 +59,7 @@ pub(super) struct Node {
     /// The numbers of its writes.
     pub(super) data: BTreeSet<usize>,
     flushed: BTreeSet<usize>,
-    files: Vec<(PartFile, PathBuf)>,
+    files: Vec<(SnapshotFile, PathBuf)>,
     last_file: u64,
     pending: RefCell<BTreeMap<BackupTime, (Part, PathBuf)>>,
     /// The files that uploads have found damaged.
@@ -109,7 +110,7 @@ impl Spool for Node {
     }
 
     fn takes_space(&self, time: BackupTime) -> bool {
-        let is_live = |file: &PartFile| self.files.iter().any(|(live, _)| live == file);
+        let is_live = |file: &SnapshotFile| self.files.iter().any(|(live, _)| live == file);
         self.pending.borrow()[&time].0.files.iter().any(|file| file.is_table() && !is_live(file))
     }
 
@@ -118,12 +119,13 @@ impl Spool for Node {
         Ok(())
     }
 
-    fn report_damage(&self, file: &PartFile) {
+    fn report_damage(&self, file: &SnapshotFile) {
         self.reported.borrow_mut().insert(file.name.clone());
     }
 
     fn hold(&self) -> Result<Held, BackupError> {
-        let live = self.files.iter().map(|(file, path)| (file.object(BackupTime(0)), path.clone()));
+        let live =
+            self.files.iter().map(|(file, path)| (object_of(file, BackupTime(0)), path.clone()));
         let mut held = Held { paths: live.collect(), _guard: None };
         for (part, folder) in self.pending.borrow().values() {
             held.paths.extend(part.objects().map(|(object, it)| (object, folder.join(&it.name))));
@@ -378,7 +380,7 @@ impl World {
     }
 }
 
-fn part_file(name: &str, content: &str) -> PartFile {
+fn part_file(name: &str, content: &str) -> SnapshotFile {
     let checksum = checksum_text(xxh3_128(content.as_bytes()));
-    PartFile { name: name.to_owned(), bytes: content.len() as u64, checksum }
+    SnapshotFile { name: name.to_owned(), bytes: content.len() as u64, checksum }
 }

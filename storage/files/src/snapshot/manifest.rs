@@ -70,7 +70,7 @@ impl fmt::Display for SnapshotName {
     }
 }
 
-/// One file of a snapshot.
+/// One file of a snapshot. The manifests of backups have these fields too, by their order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotFile {
     /// The path of the file in the folder.
@@ -95,7 +95,7 @@ impl SnapshotFile {
 }
 
 /// Formats a checksum for a manifest.
-pub(super) fn checksum_text(checksum: u128) -> String {
+pub fn checksum_text(checksum: u128) -> String {
     format!("{checksum:032x}")
 }
 
