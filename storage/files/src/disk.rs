@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use quoit_storage::disk::{Disk, DiskFile};
 use rustix::fs::{FallocateFlags, FlockOperation};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use direct::DirectWrites;
 
@@ -21,6 +22,8 @@ use direct::DirectWrites;
 const LOCK: &str = "LOCK";
 /// Maximum number of bytes that are read of the lock file, which has a process id and a line end.
 const LOCK_BYTES_MAX: u64 = 32;
+/// Size of one read when a whole file is verified.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// A directory as a [`Disk`]. Clones share the lock. It is released when the last clone is dropped, or when the
 /// process ends for any reason.
@@ -208,6 +211,17 @@ pub(crate) fn remove_directory(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }
+}
+
+/// Reads a whole file, and returns its xxh3-128. Calls `on_bytes` with the length of each piece.
+pub(crate) fn checksum_of(mut file: File, on_bytes: &mut dyn FnMut(u64)) -> io::Result<u128> {
+    let mut checksum = Xxh3Default::new();
+    let mut piece = vec![0; PIECE_BYTES];
+    while let read @ 1.. = file.read(&mut piece)? {
+        checksum.update(&piece[..read]);
+        on_bytes(read as u64);
+    }
+    Ok(checksum.digest128())
 }
 
 struct OpenFile {

@@ -5,7 +5,7 @@ mod selection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,15 +13,13 @@ use std::sync::Arc;
 use quoit_ring::{Placement, ShardId, VnodeIndex};
 use quoit_storage::engine::Scope;
 use quoit_storage::store::{FlushedError, Frozen, FrozenTrust};
-use xxhash_rust::xxh3::Xxh3Default;
 
 use super::manifest::checksum_text;
 use super::shards::folder_of;
 use super::{FLUSHED_FILE, FrozenShards, Manifest, ManifestError, SnapshotFile};
+use crate::disk::checksum_of;
 use crate::tables::{Tables, TablesError, TablesOptions};
 
-/// Size of one read when a file is verified.
-const PIECE_BYTES: usize = 1 << 20;
 /// lsm-tree rounds a limit of open files up to a multiple of this at most, because it divides them among the parts of a cache.
 const OPEN_FILES_STEP: usize = 32;
 
@@ -209,21 +207,11 @@ fn verify_file(
     expected: &SnapshotFile,
     on_bytes: &mut dyn FnMut(u64),
 ) -> io::Result<Option<String>> {
-    let mut file = File::open(path)?;
+    let file = File::open(path)?;
     let length = file.metadata()?.len();
     if length != expected.bytes {
         return Ok(Some(format!("it has {length} bytes, and had {}", expected.bytes)));
     }
-    let (mut hasher, mut piece) = (Xxh3Default::new(), vec![0; PIECE_BYTES]);
-    loop {
-        match file.read(&mut piece)? {
-            0 => break,
-            read => {
-                hasher.update(&piece[..read]);
-                on_bytes(read as u64);
-            }
-        }
-    }
-    let is_right = checksum_text(hasher.digest128()) == expected.checksum;
+    let is_right = checksum_text(checksum_of(file, on_bytes)?) == expected.checksum;
     Ok((!is_right).then(|| "its checksum does not match: the file has changed".to_owned()))
 }

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -25,14 +25,13 @@ use super::guard::says_damage;
 use super::marker::sync_parent;
 use super::output::write_behind;
 use super::suspects::is_suspicious;
+use crate::disk::checksum_of;
 
 /// A value is stored compressed if that saves its length divided by this.
 const SAVING_DIVISOR: usize = 8;
 /// Number of pairs of a table file and a blob file in the list from which on further values stay in table files. Each commit
 /// writes the whole list.
 const SHARES_MAX: usize = 200_000;
-/// Size of one read when a whole file is verified.
-const PIECE_BYTES: usize = 1 << 20;
 
 /// Blob files by their numbers.
 pub(super) type BlobFiles = BTreeMap<u64, Arc<BlobFile>>;
@@ -90,7 +89,7 @@ impl BlobFile {
 
     /// Reads the whole file, and compares it with its checksum.
     pub(super) fn is_intact(&self) -> io::Result<bool> {
-        Ok(checksum_of(&self.path)? == self.listed.checksum)
+        Ok(checksum_of(File::open(&self.path)?, &mut |_| {})? == self.listed.checksum)
     }
 
     /// Reads and verifies a value.
@@ -260,18 +259,6 @@ impl<'a> BlobWriter<'a> {
         blob.listed.checksum = checksum.digest128();
         self.finished.insert(number, Arc::new(blob));
         Ok(())
-    }
-}
-
-/// Reads a whole table file or blob file, and returns its checksum.
-pub(super) fn checksum_of(path: &Path) -> io::Result<u128> {
-    let (mut file, mut checksum) = (File::open(path)?, Xxh3Default::new());
-    let mut piece = vec![0; PIECE_BYTES];
-    loop {
-        match file.read(&mut piece)? {
-            0 => return Ok(checksum.digest128()),
-            read => checksum.update(&piece[..read]),
-        }
     }
 }
 

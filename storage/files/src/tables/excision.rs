@@ -28,7 +28,7 @@ use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, BlockOffset, DataBlock};
 use lsm_tree::{CompressionType, InternalValue, Table, ValueType};
 use quoit_storage::engine::EngineError;
-use quoit_storage::file_list::{Border, overlap};
+use quoit_storage::file_list::{Border, KeyRange, overlap};
 use quoit_storage::layout::token_of;
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -251,20 +251,19 @@ pub(super) fn lost_ranges(
     table: &Table,
     damaged: &[DamagedBlock],
 ) -> Vec<Range<Bytes>> {
-    let first_key = Bytes::copy_from_slice(table.metadata.key_range.min());
-    let range = |block: &DamagedBlock| match block {
-        DamagedBlock::Data(block) => {
-            let from = block.after.as_ref().map_or(first_key.clone(), next_key);
-            Some(Border::before(&from)..Border::before(&next_key(&block.last_key)))
-        }
-        DamagedBlock::Derived(..) => None,
-    };
     let mut lost = Vec::new();
-    for range in damaged.iter().filter_map(range) {
+    for range in damaged.iter().filter_map(|block| keys_of(block, table)) {
         let counted = files.ranges_of(table.id()).filter_map(|it| overlap(it, &range));
         lost.extend(counted.filter_map(|it| Some(it.start.key()?.clone()..it.end.key()?.clone())));
     }
     lost
+}
+
+/// The keys that a block of a table may have had; `None` for a part of the index or of the filter.
+pub(super) fn keys_of(block: &DamagedBlock, table: &Table) -> Option<KeyRange> {
+    let DamagedBlock::Data(block) = block else { return None };
+    let from = block.after.as_ref().map_or(key_span(table).start, next_key);
+    Some(Border::before(&from)..Border::before(&next_key(&block.last_key)))
 }
 
 impl Drop for Copy {

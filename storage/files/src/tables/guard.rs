@@ -11,6 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use bytes::Buf;
 use lsm_tree::Table;
 use rustix::io::Errno;
 use xxhash_rust::xxh3::xxh3_128;
@@ -138,11 +139,10 @@ impl Archive {
             length.checked_sub(TRAILER_BYTES).ok_or_else(|| archive.flaw("is cut short"))?;
         let mut trailer = [0; TRAILER_BYTES as usize];
         file.read_exact_at(&mut trailer, trailer_at).map_err(reading)?;
-        let Some(trailer) = trailer.strip_prefix(b"SFA!\x01\x00") else {
+        let Some(mut fields) = trailer.strip_prefix(b"SFA!\x01\x00") else {
             return Err(archive.flaw("does not end as it should"));
         };
-        let mut fields = Fields(trailer);
-        let (checksum, contents_at) = (fields.u128()?, fields.u64()?);
+        let (checksum, contents_at) = (fields.get_u128_le(), fields.get_u64_le());
         let contents_bytes = trailer_at
             .checked_sub(contents_at)
             .filter(|bytes| *bytes <= CONTENTS_BYTES_MAX)
@@ -157,14 +157,12 @@ impl Archive {
     }
 
     fn parse(&mut self, contents: &[u8], end: u64) -> Result<(), Flaw> {
-        let Some(contents) = contents.strip_prefix(b"TOC!") else {
+        let Some(mut fields) = contents.strip_prefix(b"TOC!") else {
             return Err(self.flaw("has no table of contents"));
         };
-        let mut fields = Fields(contents);
-        for _section in 0..fields.u32()? {
-            let (start, length) = (fields.u64()?, fields.u64()?);
-            let name_bytes = fields.u16()?;
-            let name = fields.take(name_bytes.into())?.to_vec();
+        let cut_short = || Flaw::Damaged("a record ends within a field".into());
+        for _section in 0..fields.try_get_u32_le().map_err(|_| cut_short())? {
+            let (name, start, length) = take_section(&mut fields).ok_or_else(cut_short)?;
             if start.checked_add(length).is_none_or(|section_end| section_end > end) {
                 return Err(self.flaw("has a section beyond its end"));
             }
@@ -186,39 +184,12 @@ impl Archive {
     }
 }
 
-/// Reads little-endian fields from the front of a slice.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Flaw> {
-        let (taken, rest) = self
-            .0
-            .split_at_checked(length)
-            .ok_or_else(|| Flaw::Damaged("a record ends within a field".into()))?;
-        self.0 = rest;
-        Ok(taken)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        let taken = self.take(N)?;
-        Ok(taken.try_into().expect("take gives the length that it was asked for"))
-    }
-
-    fn u16(&mut self) -> Result<u16, Flaw> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    fn u32(&mut self) -> Result<u32, Flaw> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    fn u64(&mut self) -> Result<u64, Flaw> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn u128(&mut self) -> Result<u128, Flaw> {
-        self.array().map(u128::from_le_bytes)
-    }
+/// Takes the name, the offset and the length of a section from the front of a table of contents.
+fn take_section(fields: &mut &[u8]) -> Option<(Vec<u8>, u64, u64)> {
+    let start = fields.try_get_u64_le().ok()?;
+    let length = fields.try_get_u64_le().ok()?;
+    let name_bytes = usize::from(fields.try_get_u16_le().ok()?);
+    Some((fields.split_off(..name_bytes)?.to_vec(), start, length))
 }
 
 /// Reads a file that must exist, unless it is too long.

@@ -6,12 +6,13 @@
 //! A flush or a compaction that has begun before a mask still writes masked entries. So it **watches** for masks, and its new
 //! files lose the same ranges. No mask is applied to the result of one that has begun later: it may have later inserts.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use quoit_storage::engine::{Mask, Sequence};
 use quoit_storage::file_list::{FamilyId, FileList, Piece, outside};
 
 use super::Tables;
+use super::budget::lock;
 use super::commit::Memtables;
 use super::files::{Files, NewFiles};
 use super::view::Outdated;
@@ -109,8 +110,4 @@ impl Tables {
         state.unsaved.drain(..saved);
         self.views.replace(state.masked(durable), memtables)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

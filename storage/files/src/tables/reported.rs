@@ -20,11 +20,11 @@ use quoit_storage::file_list::Border;
 use quoit_storage::layout::StoredKey;
 
 use super::Tables;
-use super::blobs::checksum_of;
-use super::excision::{Diagnosis, Excision, lost_ranges};
+use super::excision::{Diagnosis, Excision, lost_ranges, next_key};
 use super::files::Files;
 use super::guard::says_damage;
 use super::salvage::key_span;
+use crate::disk::checksum_of;
 
 /// Maximum number of places that are remembered. Reads report the others again.
 const PLACES_MAX: usize = 64;
@@ -209,7 +209,7 @@ impl Tables {
     pub(super) fn differs_from_list(&self, number: u64) -> Result<bool, EngineError> {
         let files = self.views.files();
         let Some(listed) = files.list.checksums().remove(&number) else { return Ok(false) };
-        match checksum_of(&self.paths.table(number)) {
+        match fs::File::open(self.paths.table(number)).and_then(|it| checksum_of(it, &mut |_| {})) {
             Ok(found) => Ok(found != listed),
             Err(error) if says_damage(&error) => Ok(true),
             Err(error) => Err(EngineError::Io(format!("file {number}: {error}"))),
@@ -257,9 +257,7 @@ impl Tables {
             let beyond = match (direction, key) {
                 (_, None) => Border::START..Border::END,
                 (Direction::Ascending, Some(key)) => Border::before(key)..Border::END,
-                (Direction::Descending, Some(key)) => {
-                    Border::START..Border::before(&[key, &[0][..]].concat())
-                }
+                (Direction::Descending, Some(key)) => Border::START..Border::before(&next_key(key)),
             };
             for parts in files.parts_in(Scope::All, &beyond) {
                 let tables = direction.walk(parts).take(FILES_SEARCHED);

@@ -10,12 +10,13 @@
 mod shard;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 
 pub(super) use self::shard::ROW_BYTES_MAX;
 use self::shard::Shard;
+use super::budget::lock;
 
 /// Maximum size of a shard. Each shard has its own lock, so that threads rarely wait for each other.
 const SHARD_BYTES: u64 = 16 << 20;
@@ -138,10 +139,6 @@ impl Update<'_> {
             }
         }
     }
-}
-
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use quoit_storage::file_list::{Border, FamilyId, FileList, KeyRange, ListedFile,
 use super::LIST_FILE;
 use crate::file_operations::FileSystem;
 use crate::tables::blobs::pointer_of;
-use crate::tables::blocks::{DamagedBlock, Unread, damaged_blocks};
-use crate::tables::excision::write_copy;
+use crate::tables::blocks::{Unread, damaged_blocks};
+use crate::tables::excision::{keys_of, next_key, write_copy};
 use crate::tables::failure::caught;
 use crate::tables::files::describe;
 use crate::tables::guard::{Flaw, open_table};
@@ -147,13 +147,7 @@ impl Salvage<'_> {
             Err(Unread::Damaged(_)) => return Ok(None),
             Err(Unread::Failed(error)) => return Err(failed(error)),
         }
-        let lost = damaged.iter().filter_map(|block| match block {
-            DamagedBlock::Data(block) => {
-                let start = block.after.as_deref().map_or(file.first.clone(), border_after);
-                Some(start..border_after(&block.last_key))
-            }
-            DamagedBlock::Derived(..) => None,
-        });
+        let lost = damaged.iter().filter_map(|block| keys_of(block, &table));
         Ok(Some((open_table(&self.copies, self.blocks, file.number)?.0, lost.collect())))
     }
 }
@@ -193,9 +187,5 @@ fn uncached() -> BlockReader {
 }
 
 fn all_keys(file: &ListedFile) -> KeyRange {
-    file.first.clone()..file.last.key().map_or(Border::END, |key| border_after(key))
-}
-
-fn border_after(key: &[u8]) -> Border {
-    Border::before(&[key, &[0]].concat())
+    file.first.clone()..file.last.key().map_or(Border::END, |key| Border::before(&next_key(key)))
 }
