@@ -259,10 +259,12 @@ impl Transport {
     pub fn set_tls(&self, material: &TlsMaterial) -> Result<(), TlsError> {
         let shared = self.shared();
         let revoked = shared.tls().revoked.clone();
-        let tls = TlsConfigs::new(material, shared.node, shared.cluster, &shared.limits, revoked)?;
+        let mut tls =
+            TlsConfigs::new(material, shared.node, shared.cluster, &shared.limits, revoked)?;
+        tls.has_replaced = true;
         let has_changed = tls.material != shared.tls().material;
         // Stored before the signal, so that the diallers use the new certificates.
-        *shared.tls.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(tls.replacing());
+        *shared.tls.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(tls);
         if has_changed {
             shared.renewals.send_replace(());
         }
@@ -297,7 +299,7 @@ impl Transport {
         let shared = self.shared();
         let link = if message.is_answer() { shared.accepted(to) } else { shared.dialled(to) };
         shared.put_or_drop(link, message.class(), |outbox| {
-            shared.put(outbox, |buffer| message.put(request, buffer))
+            outbox.put(|buffer| message.put(request, buffer))
         });
     }
 
@@ -312,7 +314,7 @@ impl Transport {
         if matches!(message, ClientResponse::Failure(failure) if is_refusal(failure.code)) {
             link.on_refused();
         }
-        let put = shared.put(&link.foreground, |buffer| message.put(request, buffer));
+        let put = shared.put(&link.foreground, |it| it.put(|buffer| message.put(request, buffer)));
         if put == PutResult::Full {
             add(&shared.counters.cut_off, 1);
             let address = link.address;
@@ -340,9 +342,7 @@ impl Transport {
         let frame = frame.freeze();
         for connection in connections {
             let link = shared.client(connection);
-            shared.put_or_drop(link, Class::Foreground, |outbox| {
-                shared.put_encoded(outbox, frame.clone())
-            });
+            shared.put_or_drop(link, Class::Foreground, |outbox| outbox.put_encoded(frame.clone()));
         }
     }
 

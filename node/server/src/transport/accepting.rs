@@ -93,7 +93,7 @@ fn enqueue(shared: &Shared, waiting: &mut HandshakeQueue<PendingConnection>, inc
     let refused = if shared.endpoint.open_connections() >= most {
         Some(pending)
     } else {
-        waiting.push(source, pending, &limits.handshake_limits())
+        waiting.push(source, pending, &limits)
     };
     if let Some(PendingConnection { incoming, .. }) = refused {
         add(&shared.counters.turned_away, 1);
@@ -108,13 +108,13 @@ fn start_next(
     bucket: &mut TokenBucket,
     is_busy: bool,
 ) {
-    let limits = shared.accept_limits().handshake_limits();
+    let limits = shared.accept_limits();
     let Some((source, PendingConnection { incoming, since })) = waiting.pop() else { return };
     if since.elapsed() > HANDSHAKE_WAIT_MAX {
         add(&shared.counters.turned_away, 1);
         return incoming.ignore();
     }
-    bucket.take(Instant::now(), limits.rate(is_busy));
+    bucket.take(Instant::now(), limits.handshake_rate(is_busy));
     let (slot, has_shed) = shared.handshakes.begin(source, &limits);
     add(&shared.counters.shed, usize::from(has_shed));
     tokio::spawn(serve(Arc::clone(shared), incoming, slot));

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::limits::AcceptLimits;
 use super::token_bucket::Rate;
 
 /// Number of handshakes that may begin at once after an idle period.
@@ -57,12 +58,13 @@ impl<T> HandshakeQueue<T> {
     }
 
     /// Queues a connection. Returns the connection if too many are waiting.
-    pub(super) fn push(&mut self, source: Source, item: T, limits: &HandshakeLimits) -> Option<T> {
+    pub(super) fn push(&mut self, source: Source, item: T, limits: &AcceptLimits) -> Option<T> {
         let queued = self.queues.get(&source).map_or(0, VecDeque::len);
         let is_member = source == Source::Member;
-        if queued >= limits.running_max
+        if queued >= limits.handshakes_max
             || (!is_member
-                && (queued >= limits.running_per_source_max || self.count >= limits.waiting_max()))
+                && (queued >= limits.handshakes_per_source_max
+                    || self.count >= limits.waiting_max()))
         {
             return Some(item);
         }
@@ -92,27 +94,16 @@ impl<T> HandshakeQueue<T> {
     }
 }
 
-/// The limits of handshakes. They follow the configuration.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct HandshakeLimits {
-    /// Maximum number of running handshakes, and of waiting members.
-    pub(super) running_max: usize,
-    /// Maximum number of running handshakes of one source. The same number may wait.
-    pub(super) running_per_source_max: usize,
-    /// Number of handshakes that may begin in one second.
-    pub(super) per_second: u32,
-}
-
-impl HandshakeLimits {
+impl AcceptLimits {
     /// The rate at which handshakes may begin. A busy node spends less of its thread's time on them.
-    pub(super) fn rate(&self, is_busy: bool) -> Rate {
+    pub(super) fn handshake_rate(&self, is_busy: bool) -> Rate {
         let share = if is_busy { BUSY_SHARE } else { 1 };
-        Rate { per_second: self.per_second / share, burst: HANDSHAKES_BURST / share }
+        Rate { per_second: self.handshakes_per_second / share, burst: HANDSHAKES_BURST / share }
     }
 
     /// Maximum number of waiting connections that are not members'.
     fn waiting_max(&self) -> usize {
-        self.running_max.saturating_mul(4)
+        self.handshakes_max.saturating_mul(4)
     }
 }
 
@@ -145,16 +136,16 @@ impl RunningHandshakes {
     pub(super) fn begin(
         self: &Arc<Self>,
         source: Source,
-        limits: &HandshakeLimits,
+        limits: &AcceptLimits,
     ) -> (HandshakeSlot, bool) {
         let mut state = self.state();
         let own = state.of_source.get(&source).copied().unwrap_or(0);
         let own_max = match source {
-            Source::Member => limits.running_max,
-            Source::Address(_) => limits.running_per_source_max,
+            Source::Member => limits.handshakes_max,
+            Source::Address(_) => limits.handshakes_per_source_max,
         };
         let mut has_shed = false;
-        if own >= own_max || state.running.len() >= limits.running_max {
+        if own >= own_max || state.running.len() >= limits.handshakes_max {
             let mut running = state.running.iter();
             // If the source has used up its share, it must free a slot itself.
             let oldest = running.find(|(_, (of, _))| own < own_max || *of == source);
@@ -212,8 +203,13 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: HandshakeLimits =
-        HandshakeLimits { running_max: 4, running_per_source_max: 2, per_second: 10 };
+    const LIMITS: AcceptLimits = AcceptLimits {
+        handshakes_max: 4,
+        handshakes_per_source_max: 2,
+        handshakes_per_second: 10,
+        connections_max: 1,
+        connections_per_source_max: 1,
+    };
 
     fn source(last: u8) -> Source {
         Source::of([192, 0, 2, last].into())

@@ -7,8 +7,6 @@ use quinn::VarInt;
 use quoit_core::peer::LINK_BYTES_PER_SECOND_MIN;
 use quoit_protocol::frame::{BODY_BYTES_MAX, HEADER_BYTES};
 
-use super::admission::HandshakeLimits;
-
 /// Approximate memory that a queued message uses beside its bytes.
 pub(super) const MESSAGE_COST_BYTES: usize = 256;
 /// Number of long-lived streams of a connection: one for each traffic class. A client uses only one.
@@ -97,8 +95,9 @@ pub struct AcceptLimits {
     /// Maximum number of connected clients from one IP address (IPv6: from one /64 network).
     pub connections_per_source_max: usize,
     /// Maximum number of running handshakes (TLS and the first frame). Above it, the oldest one is dropped.
+    /// The same number of members may wait. At least 1.
     pub handshakes_max: usize,
-    /// Maximum number of running handshakes from one IP address. The same number may wait.
+    /// Maximum number of running handshakes from one IP address. The same number may wait. At least 1.
     pub handshakes_per_source_max: usize,
     /// Number of handshakes that may begin in one second, after a small burst. A busy node begins a tenth of
     /// them.
@@ -113,16 +112,6 @@ impl Default for AcceptLimits {
             handshakes_max: 256,
             handshakes_per_source_max: 64,
             handshakes_per_second: 1_000,
-        }
-    }
-}
-
-impl AcceptLimits {
-    pub(super) fn handshake_limits(&self) -> HandshakeLimits {
-        HandshakeLimits {
-            running_max: self.handshakes_max.max(1),
-            running_per_source_max: self.handshakes_per_source_max.max(1),
-            per_second: self.handshakes_per_second,
         }
     }
 }

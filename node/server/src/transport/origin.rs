@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use quoit_core::event::ConnectionId;
 use quoit_core::peer::{KIND_GOSSIP, PeerMessage};
+use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::Frame;
-use quoit_protocol::{ClientRequest, MessageError};
 use quoit_ring::NodeId;
 
 use super::closing::Fault;
@@ -38,7 +38,7 @@ impl Origin {
     pub(super) fn inbound(&self, frame: Frame) -> Result<Option<Inbound>, Fault> {
         match *self {
             Self::Client { connection } => {
-                let message = ClientRequest::read(&frame).map_err(garbage)?;
+                let message = ClientRequest::read(&frame).map_err(Fault::garbage)?;
                 Ok(Some(Inbound::Client { connection, request: frame.request, message }))
             }
             Self::Peer { address, .. } if frame.kind == KIND_GOSSIP => {
@@ -46,7 +46,7 @@ impl Origin {
             }
             Self::Peer { .. } if frame.kind == KIND_OPEN => Ok(None),
             Self::Peer { node, dialled, .. } => {
-                let message = PeerMessage::read(&frame).map_err(garbage)?;
+                let message = PeerMessage::read(&frame).map_err(Fault::garbage)?;
                 if matches!(message, PeerMessage::Hello(_) | PeerMessage::Welcome(_)) {
                     return Err(Fault::garbage("a handshake message came after the handshake"));
                 }
@@ -57,8 +57,4 @@ impl Origin {
             }
         }
     }
-}
-
-fn garbage(error: MessageError) -> Fault {
-    Fault::garbage(error)
 }

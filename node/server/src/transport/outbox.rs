@@ -104,7 +104,6 @@ impl Outbox {
         let length = push(&mut queue);
         self.bytes.fetch_add(length, Ordering::Relaxed);
         add(&self.counters.queued_bytes, length);
-        add(&self.counters.sent_messages, 1);
         if mem::replace(&mut queue.is_listed, true) {
             PutResult::Queued
         } else {

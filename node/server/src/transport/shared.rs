@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use bytes::{Bytes, BytesMut};
 use quinn::{Connection, Endpoint};
 use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
@@ -340,21 +339,17 @@ impl Shared {
         if is_member { Source::Member } else { Source::of(address.ip()) }
     }
 
-    /// Appends a frame to an outbox and puts the outbox on the list for the next flush.
-    pub(super) fn put(&self, outbox: &Arc<Outbox>, write: impl FnOnce(&mut BytesMut)) -> PutResult {
-        self.list(outbox, outbox.put(write))
-    }
-
-    /// Appends an encoded frame to an outbox and puts the outbox on the list for the next flush.
-    pub(super) fn put_encoded(&self, outbox: &Arc<Outbox>, frame: Bytes) -> PutResult {
-        self.list(outbox, outbox.put_encoded(frame))
-    }
-
-    fn list(&self, outbox: &Arc<Outbox>, put: PutResult) -> PutResult {
-        if put == PutResult::QueuedFirst {
+    /// Lets `put` append a frame to an outbox, and puts the outbox on the list for the next flush.
+    pub(super) fn put(
+        &self,
+        outbox: &Arc<Outbox>,
+        put: impl FnOnce(&Outbox) -> PutResult,
+    ) -> PutResult {
+        let result = put(outbox);
+        if result == PutResult::QueuedFirst {
             self.unflushed().push(Arc::clone(outbox));
         }
-        put
+        result
     }
 
     /// Lets `put` append a frame to an outbox of a connection. Without a connection, or if the outbox is full, the
@@ -363,10 +358,10 @@ impl Shared {
         &self,
         link: Option<Arc<Link>>,
         class: Class,
-        put: impl FnOnce(&Arc<Outbox>) -> PutResult,
+        put: impl FnOnce(&Outbox) -> PutResult,
     ) {
         let Some(link) = link else { return add(&self.counters.dropped_unconnected, 1) };
-        if put(link.outbox(class)) == PutResult::Full {
+        if self.put(link.outbox(class), put) == PutResult::Full {
             add(&self.counters.dropped_full, 1);
         }
     }

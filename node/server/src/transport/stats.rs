@@ -40,8 +40,6 @@ pub struct TransportStats {
     pub sent_bytes: u64,
     /// Number of received bytes.
     pub received_bytes: u64,
-    /// Number of messages that were sent or are queued.
-    pub sent_messages: u64,
     /// Number of complete frames that were received.
     pub received_messages: u64,
     /// Number of messages that were dropped because there was no connection.
@@ -76,7 +74,6 @@ pub(super) struct Counters {
     pub(super) queued_bytes: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
     pub(super) received_bytes: AtomicU64,
-    pub(super) sent_messages: AtomicU64,
     pub(super) received_messages: AtomicU64,
     pub(super) dropped_unconnected: AtomicU64,
     pub(super) dropped_full: AtomicU64,
@@ -98,7 +95,6 @@ impl TransportStats {
             (&mut self.queued_bytes, other.queued_bytes),
             (&mut self.sent_bytes, other.sent_bytes),
             (&mut self.received_bytes, other.received_bytes),
-            (&mut self.sent_messages, other.sent_messages),
             (&mut self.received_messages, other.received_messages),
             (&mut self.dropped_unconnected, other.dropped_unconnected),
             (&mut self.dropped_full, other.dropped_full),
@@ -125,7 +121,6 @@ impl Counters {
             queued_bytes: read(&self.queued_bytes),
             sent_bytes: read(&self.sent_bytes),
             received_bytes: read(&self.received_bytes),
-            sent_messages: read(&self.sent_messages),
             received_messages: read(&self.received_messages),
             dropped_unconnected: read(&self.dropped_unconnected),
             dropped_full: read(&self.dropped_full),

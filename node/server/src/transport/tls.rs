@@ -92,11 +92,6 @@ impl TlsConfigs {
         })
     }
 
-    /// Marks these settings as a replacement of others.
-    pub(super) fn replacing(self) -> Self {
-        Self { has_replaced: true, ..self }
-    }
-
     pub(super) fn accept(&self, remote: SocketAddr) -> Arc<quinn::ServerConfig> {
         let near = remote.ip().to_canonical().is_loopback();
         Arc::clone(if near { &self.accept_loopback } else { &self.accept_elsewhere })
