@@ -17,7 +17,6 @@ use quoit_protocol::facts::Label;
 use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
-use quoit_protocol::status::JobStatus;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
 use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, TableId};
@@ -111,8 +110,9 @@ impl Callers {
             ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
             ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
             ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
-                self.withhold_rescalings(connection, message);
-                self.withhold_hidden_tables(connection, message);
+                for record in records_in(message) {
+                    self.withhold_unknown(connection, record);
+                }
                 return self.withhold_rules(connection, message);
             }
             _ => return,
@@ -146,44 +146,28 @@ impl Callers {
         }
     }
 
-    /// Keeps the changes of N and the marks from an older client, which would refuse the record.
-    fn withhold_rescalings(&self, connection: ConnectionId, message: &mut ClientResponse) {
-        let knows_them = |caller: &Caller| caller.version >= RESCALINGS_SINCE;
-        if let ClientResponse::Members(members) = message
-            && !self.connected.get(&connection).is_some_and(knows_them)
+    /// Leaves out of a record what an older client would refuse.
+    fn withhold_unknown(&self, connection: ConnectionId, record: &mut ClusterRecord) {
+        if !self.knows(connection, RESCALINGS_SINCE)
+            && let Some(layout) = &mut record.layout
         {
-            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
-            let layouts = members.record.iter_mut().chain(accepted).flat_map(|it| &mut it.layout);
-            for layout in layouts {
-                layout.rescalings.clear();
-                layout.marks.clear();
-            }
+            layout.rescalings.clear();
+            layout.marks.clear();
+        }
+        // The client would refuse the names of hidden tables. Its plans need none of them, except to spread fragments over the racks.
+        if !self.knows(connection, TRACKING_SINCE) {
+            record.tables.retain(|table| !table.is_hidden());
         }
     }
 
-    /// Keeps the hidden tables from an older client, which would refuse their names. Its plans need none of them, except to
-    /// spread fragments over the racks.
-    fn withhold_hidden_tables(&self, connection: ConnectionId, message: &mut ClientResponse) {
-        let knows_them = |caller: &Caller| caller.version >= TRACKING_SINCE;
-        if let ClientResponse::Members(members) = message
-            && !self.connected.get(&connection).is_some_and(knows_them)
-        {
-            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
-            for record in members.record.iter_mut().chain(accepted) {
-                record.tables.retain(|table| !table.is_hidden());
-            }
-        }
-    }
-
-    /// Whether a client can read a status that has jobs.
-    pub(crate) fn knows_jobs(&self, connection: ConnectionId) -> bool {
-        self.connected.get(&connection).is_some_and(|it| it.version >= JobStatus::SINCE)
+    /// Whether a client is connected, and speaks this version of the protocol or a later one.
+    pub(crate) fn knows(&self, connection: ConnectionId, version: u16) -> bool {
+        self.connected.get(&connection).is_some_and(|caller| caller.version >= version)
     }
 
     /// Keeps the operations of APIs from an older client, which would count them twice in its totals.
     pub(crate) fn withhold_apis(&self, connection: ConnectionId, measured: &mut Measured) {
-        let knows_apis = |caller: &Caller| caller.version >= OperationActivity::APIS_SINCE;
-        if !self.connected.get(&connection).is_some_and(knows_apis) {
+        if !self.knows(connection, OperationActivity::APIS_SINCE) {
             measured.operations.retain(|operation| !operation.is_of_api());
         }
     }
@@ -193,18 +177,14 @@ impl Callers {
         let caller = self.connected.get(&connection);
         let is_older_node =
             |it: &Caller| it.version < ACCESS_SINCE && matches!(*it.bearer, Bearer::Node(_));
-        let knows_extension = caller.is_some_and(|it| it.version >= ACCESS_SINCE);
-        let may_see =
-            |it: &Caller| it.version >= ACCESS_SINCE && it.rights.refuse(Need::Operate).is_none();
+        let knows_extension = self.knows(connection, ACCESS_SINCE);
+        let may_see = |it: &Caller| knows_extension && it.rights.refuse(Need::Operate).is_none();
         if self.recorded.is_some() && caller.is_some_and(is_older_node) {
             // The older node would join, and serve by HTTP, without knowing the rules.
             let reason = "the cluster record has access rules or schemas of tables, which the version of the asking node cannot read: upgrade it";
             *message = not_done(FailureCode::Protocol, reason).into();
-        } else if let ClientResponse::Members(members) = message
-            && !caller.is_some_and(may_see)
-        {
-            let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
-            for record in members.record.iter_mut().chain(accepted) {
+        } else if !caller.is_some_and(may_see) {
+            for record in records_in(message) {
                 // `quoit status` shows the names to everybody who may see the nodes.
                 let names = record.extension.take().map(|extension| extension.names);
                 if let Some(names) = names.filter(|names| knows_extension && !names.is_empty()) {
@@ -341,6 +321,13 @@ impl Callers {
             reason: None,
         }
     }
+}
+
+/// The records in an answer about the members: the one in force, and the one that this node has accepted.
+fn records_in(message: &mut ClientResponse) -> Vec<&mut ClusterRecord> {
+    let ClientResponse::Members(members) = message else { return Vec::new() };
+    let accepted = members.accepted.iter_mut().map(|accepted| &mut accepted.record);
+    members.record.iter_mut().chain(accepted).collect()
 }
 
 fn audit_outcome(failure: &Failure) -> AuditOutcome {

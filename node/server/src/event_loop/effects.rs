@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quoit_core::event::{Effect, Effects, Event, StorageRequest};
 use quoit_core::{ConnectionId, Now, Spent};
 use quoit_protocol::members::{ANNOUNCED_RECORD, SHARDS_SINCE};
+use quoit_protocol::status::JobStatus;
 use quoit_protocol::{ClientResponse, RecordAnswer};
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
@@ -97,7 +98,7 @@ impl EventLoop {
                 self.report_files(status);
                 status.problems.extend(self.directories.idle_problems());
                 self.backups.report(status);
-                if self.callers.knows_jobs(connection) {
+                if self.callers.knows(connection, JobStatus::SINCE) {
                     status.jobs = self.metrics.jobs();
                 }
                 if let Some(activity) = &mut status.activity {
