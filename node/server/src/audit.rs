@@ -70,37 +70,32 @@ pub enum Via {
 }
 
 /// An action, for a line of the log.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Entry {
     /// The name of the client or person.
     pub who: String,
     /// The client's address.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
     /// The way in which the request came.
     pub via: Via,
     /// The requested action, such as `drop_table`.
     pub action: &'static str,
     /// What the action concerns, such as the name of a table.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// The outcome.
     pub outcome: AuditOutcome,
     /// Why the action is not done; or, if it is, what is left to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct Line {
     at: String,
-    who: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    address: Option<SocketAddr>,
-    via: Via,
-    action: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    target: Option<&'a str>,
-    outcome: AuditOutcome,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<&'a str>,
+    #[serde(flatten)]
+    entry: Entry,
     /// Number of lines that were left out since the last one.
     #[serde(skip_serializing_if = "is_zero")]
     left_out: u64,
@@ -189,20 +184,14 @@ impl Throttle {
 
 /// The line of an action, in pure ASCII.
 fn line_of(entry: &Entry, left_out: u64, now: SystemTime) -> String {
-    let (who, target) = (cut(&entry.who), entry.target.as_deref().map(cut));
-    let reason = entry.reason.as_deref().map(cut);
-    let millis = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.subsec_millis());
-    let line = Line {
-        at: date(now).replace('Z', &format!(".{millis:03}Z")),
-        who: &who,
-        address: entry.address,
-        via: entry.via,
-        action: entry.action,
-        target: target.as_deref(),
-        outcome: entry.outcome,
-        reason: reason.as_deref(),
-        left_out,
+    let entry = Entry {
+        who: cut(&entry.who),
+        target: entry.target.as_deref().map(cut),
+        reason: entry.reason.as_deref().map(cut),
+        ..*entry
     };
+    let millis = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.subsec_millis());
+    let line = Line { at: date(now).replace('Z', &format!(".{millis:03}Z")), entry, left_out };
     let text = serde_json::to_string(&line).expect("plain data is always JSON");
     let mut ascii = String::with_capacity(text.len() + 1);
     for unit in text.encode_utf16() {

@@ -91,19 +91,6 @@ struct Inner {
     answers: UnboundedSender<SnapshotAnswer>,
 }
 
-/// Why a request was refused.
-enum SnapshotRefusal {
-    Snapshot(SnapshotError),
-    Invalid(String),
-    NotServing(String),
-}
-
-impl From<SnapshotError> for SnapshotRefusal {
-    fn from(error: SnapshotError) -> Self {
-        Self::Snapshot(error)
-    }
-}
-
 impl SnapshotService {
     /// Creates the service, and removes unfinished snapshots that a crash has left. If the folder cannot be used, for
     /// example because its disk is not mounted, the node serves nevertheless, and requests for snapshots get an
@@ -219,7 +206,7 @@ impl SnapshotService {
         if inner.questions.fetch_add(1, Ordering::Relaxed) >= QUESTIONS_MAX {
             inner.questions.fetch_sub(1, Ordering::Relaxed);
             let text = "this node already answers the maximum number of snapshot requests: try again later";
-            let failure = inner.failure(FailureCode::Overloaded, text.to_owned());
+            let failure = refusal(FailureCode::Overloaded, text).into();
             // The event loop receives these answers. If it has ended, nobody needs them.
             let _ = inner.answers.send(SnapshotAnswer::ToClient(connection, request, failure));
             return;
@@ -239,7 +226,7 @@ impl Inner {
             SnapshotQuestion::Origins => self.origins(),
             SnapshotQuestion::Gaps(name) => parsed(&name).and_then(|name| {
                 let gaps = coverage::gaps_in(&self.snapshots.folder(&name), self.node);
-                gaps.map(Into::into).map_err(SnapshotRefusal::NotServing)
+                gaps.map(Into::into).map_err(|text| refusal(FailureCode::NotServing, text))
             }),
             SnapshotQuestion::Action(SnapshotAction::List) => listed(()),
             SnapshotQuestion::Action(SnapshotAction::Create { name }) => {
@@ -252,26 +239,7 @@ impl Inner {
                 self.delete(&name).and_then(listed)
             }
         };
-        match answer {
-            Ok(answer) => answer,
-            Err(SnapshotRefusal::Invalid(text)) => self.failure(FailureCode::Invalid, text),
-            Err(SnapshotRefusal::NotServing(text)) => self.failure(FailureCode::NotServing, text),
-            Err(SnapshotRefusal::Snapshot(error)) => {
-                let code = match &error {
-                    SnapshotError::Exists(_)
-                    | SnapshotError::Unknown(_)
-                    | SnapshotError::TooMany => FailureCode::Invalid,
-                    SnapshotError::NoSpace { .. } | SnapshotError::Io { .. } => {
-                        FailureCode::NotServing
-                    }
-                };
-                self.failure(code, quoit_ring::with_sources(&error))
-            }
-        }
-    }
-
-    fn failure(&self, code: FailureCode, message: String) -> ClientResponse {
-        Failure { retry_after_ms: 0, ..not_done(code, message) }.into()
+        answer.unwrap_or_else(Into::into)
     }
 
     fn last(&self) -> MutexGuard<'_, Option<Attempt>> {
@@ -284,20 +252,20 @@ impl Inner {
         name: &str,
         id: Option<u64>,
         has_record: bool,
-    ) -> Result<(), SnapshotRefusal> {
+    ) -> Result<(), Failure> {
         let name = parsed(name)?;
         if !has_record {
             let text = "this node has no cluster record yet: try again when it serves";
-            return Err(SnapshotRefusal::NotServing(text.to_owned()));
+            return Err(refusal(FailureCode::NotServing, text));
         }
         {
             let mut last = self.last();
             if let Some(Attempt { name: other, outcome: AttemptOutcome::Running }) = &*last {
                 let text =
                     format!("the snapshot {other} is being made: try again when it is finished");
-                return Err(SnapshotRefusal::NotServing(text));
+                return Err(refusal(FailureCode::NotServing, text));
             }
-            self.snapshots.check_new(&name)?;
+            self.snapshots.check_new(&name).map_err(refusal_for)?;
             *last = Some(Attempt { name: name.clone(), outcome: AttemptOutcome::Running });
         }
         let inner = self.clone();
@@ -414,7 +382,7 @@ impl Inner {
         }
     }
 
-    fn delete(&self, name: &str) -> Result<(), SnapshotRefusal> {
+    fn delete(&self, name: &str) -> Result<(), Failure> {
         let name = parsed(name)?;
         let mut last = self.last();
         let is_of_last = |last: &Attempt| last.name == name;
@@ -422,7 +390,7 @@ impl Inner {
             Some(AttemptOutcome::Running) => {
                 let text =
                     format!("the snapshot {name} is being made: delete it when it is finished");
-                return Err(SnapshotRefusal::NotServing(text));
+                return Err(refusal(FailureCode::NotServing, text));
             }
             Some(AttemptOutcome::Failed(_)) => {
                 *last = None;
@@ -432,25 +400,26 @@ impl Inner {
             None => {}
         }
         drop(last);
-        self.snapshots.delete(&name)?;
+        self.snapshots.delete(&name).map_err(refusal_for)?;
         tracing::info!(target: log_target::SNAPSHOTS, %name, "snapshot deleted");
         Ok(())
     }
 
-    fn origins(&self) -> Result<ClientResponse, SnapshotRefusal> {
+    fn origins(&self) -> Result<ClientResponse, Failure> {
         let origin = |listed: Listed| {
             let Manifest { id, record, .. } = listed.manifest.ok()?;
             let members = record.members.iter().map(|member| member.id).collect();
             Some(Origin { name: listed.name.to_string(), id, members })
         };
-        let snapshots = self.snapshots.list()?.into_iter().filter_map(origin).collect();
+        let snapshots =
+            self.snapshots.list().map_err(refusal_for)?.into_iter().filter_map(origin).collect();
         Ok(Origins { snapshots }.into())
     }
 
-    fn list(&self) -> Result<NodeSnapshots, SnapshotRefusal> {
+    fn list(&self) -> Result<NodeSnapshots, Failure> {
         // Copy this before reading the folder. Otherwise a snapshot that is finished in between would be in neither.
         let last = self.last().clone();
-        let listed = self.snapshots.list()?;
+        let listed = self.snapshots.list().map_err(refusal_for)?;
         let mut snapshots: Vec<_> =
             listed.into_iter().map(|listed| info(listed, last.as_ref())).collect();
         if let Some(Attempt { name, outcome }) = last {
@@ -474,8 +443,20 @@ impl Inner {
     }
 }
 
-fn parsed(name: &str) -> Result<SnapshotName, SnapshotRefusal> {
-    name.parse().map_err(|error: quoit_storage_files::snapshot::NameError| {
-        SnapshotRefusal::Invalid(error.to_string())
-    })
+fn parsed(name: &str) -> Result<SnapshotName, Failure> {
+    name.parse::<SnapshotName>().map_err(|error| refusal(FailureCode::Invalid, error.to_string()))
+}
+
+fn refusal_for(error: SnapshotError) -> Failure {
+    let code = match error {
+        SnapshotError::Exists(_) | SnapshotError::Unknown(_) | SnapshotError::TooMany => {
+            FailureCode::Invalid
+        }
+        SnapshotError::NoSpace { .. } | SnapshotError::Io { .. } => FailureCode::NotServing,
+    };
+    refusal(code, quoit_ring::with_sources(&error))
+}
+
+fn refusal(code: FailureCode, message: impl Into<String>) -> Failure {
+    Failure { retry_after_ms: 0, ..not_done(code, message) }
 }
