@@ -13,8 +13,8 @@ mod directories;
 mod labels;
 mod quotas;
 mod recent;
+mod series;
 mod shards;
-mod spans;
 mod status;
 mod tables;
 mod tracking;
@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime};
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -32,7 +31,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::activity::Measured;
 use quoit_protocol::status::JobStatus;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::layout::Layout;
@@ -49,41 +48,15 @@ use datacenters::DatacenterSeries;
 use directories::DirectorySeries;
 use quotas::QuotaSeries;
 use recent::Recent;
+use series::{AddMetric, Counters, Gauges, gauge_value, label, raise_counter, set_gauge};
 pub use shards::ShardLoad;
 use shards::ShardSeries;
-use spans::Spans;
-use status::{StatusSeries, gauge_value};
+use status::StatusSeries;
 use tables::TableSeries;
 use tracking::TrackingSeries;
 
 pub(crate) use labels::Indexed;
-pub use labels::{Direction, Operation, Party, RequestOutcome, StoragePart};
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RequestLabels {
-    operation: Operation,
-    outcome: RequestOutcome,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct OperationLabels {
-    operation: Operation,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct TransportLabels {
-    direction: Direction,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PartyLabels {
-    party: Party,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PartLabels {
-    part: StoragePart,
-}
+pub use labels::{Operation, RequestOutcome};
 
 /// All metrics of a node. Any thread may call any method.
 #[derive(Debug)]
@@ -93,18 +66,16 @@ pub struct Metrics {
     requests: Vec<Vec<Counter>>,
     /// Indexed by operation.
     request_seconds: Vec<Histogram>,
-    /// Indexed by direction.
-    transport_bytes: Vec<Counter>,
-    /// Indexed by party.
-    connections: Vec<Gauge>,
-    /// Indexed by part of the storage.
-    storage_bytes: Vec<Gauge>,
+    transport_bytes: Counters,
+    connections: Gauges,
+    storage_bytes: Gauges,
     batch_events: Histogram,
     batch_mutations: Histogram,
     fsync_seconds: Histogram,
     event_loop_busy_seconds: Counter<f64, AtomicU64>,
     in_flight: Gauge,
     read_repairs: Counter,
+    /// Reads that met an incomplete key: damaged, and not rebuilt yet.
     unreadable: Counter,
     certificates: Certificates,
     read_siblings: Histogram,
@@ -118,7 +89,7 @@ pub struct Metrics {
     shards: ShardSeries,
     tracking: TrackingSeries,
     datacenters: DatacenterSeries,
-    spans: Spans,
+    spans: Family<[(&'static str, &'static str); 1], Counter>,
     apis: ApiSeries,
     jobs: tokio::sync::watch::Sender<(Vec<JobStatus>, Vec<String>)>,
     backups: BackupSeries,
@@ -131,54 +102,14 @@ impl Metrics {
         let mut registry = Registry::with_prefix("quoit");
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "Version of the program", version);
-        let requests = Family::<RequestLabels, Counter>::default();
-        registry.register(
-            "requests",
-            "Requests of clients, by operation and outcome",
-            requests.clone(),
-        );
-        let request_seconds =
-            Family::<OperationLabels, Histogram>::new_with_constructor(latency_histogram);
-        registry.register(
-            "request_seconds",
-            "Time from the arrival of a request to its answer",
-            request_seconds.clone(),
-        );
-        let transport_bytes = Family::<TransportLabels, Counter>::default();
-        registry.register(
-            "transport_bytes",
-            "Bytes of messages sent and received",
-            transport_bytes.clone(),
-        );
-        let connections = Family::<PartyLabels, Gauge>::default();
-        registry.register("connections", "Open connections", connections.clone());
-        let storage_bytes = Family::<PartLabels, Gauge>::default();
-        registry.register("storage_bytes", "Bytes of stored data", storage_bytes.clone());
         let metrics = Self {
-            requests: each(|&operation| {
-                each(|&outcome| requests.get_or_create_owned(&RequestLabels { operation, outcome }))
-            }),
-            request_seconds: each(|&operation| {
-                request_seconds.get_or_create_owned(&OperationLabels { operation })
-            }),
-            transport_bytes: each(|&direction| {
-                transport_bytes.get_or_create_owned(&TransportLabels { direction })
-            }),
-            connections: each(|&party| connections.get_or_create_owned(&PartyLabels { party })),
-            storage_bytes: each(|&part| storage_bytes.get_or_create_owned(&PartLabels { part })),
-            batch_events: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
-            batch_mutations: Histogram::new(exponential_buckets(1.0, 2.0, 13)),
-            fsync_seconds: Histogram::new(exponential_buckets(0.000_02, 2.0, 17)),
-            event_loop_busy_seconds: Counter::default(),
-            in_flight: Gauge::default(),
-            read_repairs: Counter::default(),
-            unreadable: Counter::default(),
+            requests: request_counters(&mut registry),
+            request_seconds: request_histograms(&mut registry),
+            transport_bytes: registry.add("transport_bytes", "Bytes of messages sent and received"),
+            connections: registry.add("connections", "Open connections"),
+            storage_bytes: registry.add("storage_bytes", "Bytes of stored data"),
             certificates: Certificates::new(&mut registry),
-            read_siblings: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
-            resident_bytes: Gauge::default(),
-            storage_queued_bytes: Gauge::default(),
             directories: DirectorySeries::new(&mut registry),
-            recent: Recent::new(),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
             quotas: QuotaSeries::new(&mut registry),
@@ -186,61 +117,51 @@ impl Metrics {
             shards: ShardSeries::new(&mut registry),
             tracking: TrackingSeries::new(&mut registry),
             datacenters: DatacenterSeries::new(&mut registry),
-            spans: Spans::new(&mut registry),
-            jobs: Default::default(),
+            spans: registry.add("spans", "Spans of traced requests that were exported or dropped"),
             apis: ApiSeries::new(&mut registry),
             backups: BackupSeries::new(&mut registry),
+            batch_events: registry.add_with(
+                "batch_events",
+                "Events that the event loop handled together",
+                Histogram::new(exponential_buckets(1.0, 2.0, 13)),
+            ),
+            batch_mutations: registry.add_with(
+                "batch_mutations",
+                "Mutations that shared one write to the commit log",
+                Histogram::new(exponential_buckets(1.0, 2.0, 13)),
+            ),
+            fsync_seconds: registry.add_with(
+                "fsync_seconds",
+                "Time of a sync of the commit log",
+                Histogram::new(exponential_buckets(0.000_02, 2.0, 17)),
+            ),
+            event_loop_busy_seconds: registry
+                .add("event_loop_busy_seconds", "Time during which the event loop was busy"),
+            in_flight: registry.add("in_flight", "Requests in progress"),
+            read_repairs: registry.add(
+                "read_repairs",
+                "Reads that have repaired outdated replicas before they returned",
+            ),
+            unreadable: registry.add("unreadable", "Reads that found damaged data"),
+            read_siblings: registry.add_with(
+                "read_siblings",
+                "Number of siblings that a read has found",
+                Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+            ),
+            resident_bytes: registry
+                .add("process_resident_memory_bytes", "Resident memory of the process"),
+            storage_queued_bytes: registry
+                .add("storage_queued_bytes", "Writes that wait for the disk"),
+            jobs: Default::default(),
+            recent: Recent::new(),
             registry,
         };
-        metrics.register_rest()
-    }
-
-    /// Registers the series that are a single counter, gauge or histogram.
-    fn register_rest(mut self) -> Arc<Self> {
-        let registry = &mut self.registry;
-        registry.register(
-            "batch_events",
-            "Events that the event loop handled together",
-            self.batch_events.clone(),
-        );
-        registry.register(
-            "batch_mutations",
-            "Mutations that shared one write to the commit log",
-            self.batch_mutations.clone(),
-        );
-        registry.register(
-            "fsync_seconds",
-            "Time of a sync of the commit log",
-            self.fsync_seconds.clone(),
-        );
-        registry.register(
-            "event_loop_busy_seconds",
-            "Time during which the event loop was busy",
-            self.event_loop_busy_seconds.clone(),
-        );
-        registry.register("in_flight", "Requests in progress", self.in_flight.clone());
-        registry.register(
-            "read_repairs",
-            "Reads that have repaired outdated replicas before they returned",
-            self.read_repairs.clone(),
-        );
-        registry.register("unreadable", "Reads that found damaged data", self.unreadable.clone());
-        registry.register(
-            "read_siblings",
-            "Number of siblings that a read has found",
-            self.read_siblings.clone(),
-        );
-        registry.register(
-            "process_resident_memory_bytes",
-            "Resident memory of the process",
-            self.resident_bytes.clone(),
-        );
-        registry.register(
-            "storage_queued_bytes",
-            "Writes that wait for the disk",
-            self.storage_queued_bytes.clone(),
-        );
-        Arc::new(self)
+        // A family has no series before its first update.
+        metrics.show_traffic(&TransportStats::default());
+        metrics.set_storage_bytes(0, 0, 0);
+        metrics.spans_exported(0);
+        metrics.spans_dropped(0);
+        Arc::new(metrics)
     }
 
     /// Counts a request that has been answered `took` after its arrival.
@@ -270,7 +191,7 @@ impl Metrics {
 
     /// Sets how often the workers of ordered tables and buckets have done a chore since the start of the node.
     pub fn set_chores(&self, chore: &'static str, total: u64) {
-        self.apis.set_chores(chore, total);
+        raise_counter(&self.apis.chores, label("chore", chore), total);
     }
 
     /// Sets the background jobs in the node's status, and the texts for those that keep failing.
@@ -290,27 +211,6 @@ impl Metrics {
     /// Adds the number of siblings that a read of one key has found.
     pub fn read(&self, siblings: usize) {
         self.read_siblings.observe(siblings as f64);
-    }
-
-    /// Number of requests with this outcome since the start of the node.
-    pub fn requests(&self, operation: Operation, outcome: RequestOutcome) -> u64 {
-        self.requests[operation.index()][outcome.index()].get()
-    }
-
-    /// Sets the number of message bytes transferred since the start of the node.
-    pub fn set_transport_bytes(&self, direction: Direction, total: u64) {
-        let counter = &self.transport_bytes[direction.index()];
-        counter.inc_by(total.saturating_sub(counter.get()));
-    }
-
-    /// Sets the number of open connections.
-    pub fn set_connections(&self, party: Party, count: usize) {
-        self.connections[party.index()].set(gauge_value(count as u64));
-    }
-
-    /// Sets the size of a part of the storage.
-    pub fn set_storage_bytes(&self, part: StoragePart, bytes: u64) {
-        self.storage_bytes[part.index()].set(gauge_value(bytes));
     }
 
     /// Sets the number of requests in progress.
@@ -356,11 +256,6 @@ impl Metrics {
         self.read_repairs.inc();
     }
 
-    /// Sets the number of reads since the start that met an incomplete key: damaged, and not rebuilt yet.
-    pub fn set_unreadable(&self, total: u64) {
-        self.unreadable.inc_by(total.saturating_sub(self.unreadable.get()));
-    }
-
     /// Updates the metrics of feeds and indexes, and takes the figures of their hidden tables out of the status. Call it before
     /// [`Metrics::set_status`], which would show them as tables.
     pub fn take_tracking(&self, status: &mut NodeStatus, record: &ClusterRecord) {
@@ -375,15 +270,11 @@ impl Metrics {
 
     /// Updates the metrics that show the status of the node.
     pub fn set_status(&self, status: &NodeStatus) {
+        self.unreadable.inc_by(status.storage.unreadable.saturating_sub(self.unreadable.get()));
         self.status.show(status);
         self.backups.show(status);
         self.tables.show(&status.tables);
         self.datacenters.show_counters(&status.counters);
-    }
-
-    /// Updates the metrics of running repairs and of large sibling sets.
-    pub fn set_activity(&self, activity: &Activity) {
-        self.status.show_activity(activity);
     }
 
     /// Updates the metrics of membership changes. `None`: the members have never changed.
@@ -396,9 +287,11 @@ impl Metrics {
         self.directories.show(directories);
     }
 
-    /// Sets the size of the writes that wait for the disk.
-    pub fn set_storage_queued_bytes(&self, bytes: u64) {
-        self.storage_queued_bytes.set(gauge_value(bytes));
+    /// Sets the sizes of the table files, of the writes that the tables hold only in memory, and of those that wait for the disk.
+    pub fn set_storage_bytes(&self, table_bytes: u64, memory_bytes: u64, queued_bytes: u64) {
+        set_gauge(&self.storage_bytes, label("part", "tables"), table_bytes);
+        set_gauge(&self.storage_bytes, label("part", "memory"), memory_bytes);
+        self.storage_queued_bytes.set(gauge_value(queued_bytes));
     }
 
     /// Updates the metrics of flushes and compactions.
@@ -413,12 +306,16 @@ impl Metrics {
 
     /// Updates the metrics of connections and messages.
     pub fn set_transport(&self, stats: &TransportStats) {
-        self.set_connections(Party::Peer, stats.peers_connected);
-        self.set_connections(Party::Client, stats.clients);
-        self.set_transport_bytes(Direction::Sent, stats.sent_bytes);
-        self.set_transport_bytes(Direction::Received, stats.received_bytes);
+        self.show_traffic(stats);
         self.status.show_transport(stats);
         self.recent.transport(stats);
+    }
+
+    fn show_traffic(&self, stats: &TransportStats) {
+        set_gauge(&self.connections, label("party", "peer"), stats.peers_connected as u64);
+        set_gauge(&self.connections, label("party", "client"), stats.clients as u64);
+        raise_counter(&self.transport_bytes, label("direction", "sent"), stats.sent_bytes);
+        raise_counter(&self.transport_bytes, label("direction", "received"), stats.received_bytes);
     }
 
     /// Updates the metrics of the traffic between the datacenter of this node, which is `own`, and others.
@@ -428,12 +325,12 @@ impl Metrics {
 
     /// Counts spans that the collector has accepted.
     pub fn spans_exported(&self, count: u64) {
-        self.spans.exported.inc_by(count);
+        self.spans.get_or_create(&[("outcome", "exported")]).inc_by(count);
     }
 
     /// Counts spans that are lost to the collector.
     pub fn spans_dropped(&self, count: u64) {
-        self.spans.dropped.inc_by(count);
+        self.spans.get_or_create(&[("outcome", "dropped")]).inc_by(count);
     }
 
     /// Sets the certificates in use, each with the time when it expires.
@@ -452,6 +349,22 @@ impl Metrics {
         }
         text
     }
+}
+
+fn request_counters(registry: &mut Registry) -> Vec<Vec<Counter>> {
+    let family: Family<_, Counter> =
+        registry.add("requests", "Requests of clients, by operation and outcome");
+    each(|operation: &Operation| {
+        let operation = ("operation", operation.name());
+        each(|it: &RequestOutcome| family.get_or_create_owned(&[operation, ("outcome", it.name())]))
+    })
+}
+
+fn request_histograms(registry: &mut Registry) -> Vec<Histogram> {
+    let family = Family::<_, Histogram>::new_with_constructor(latency_histogram);
+    let help = "Time from the arrival of a request to its answer";
+    registry.register("request_seconds", help, family.clone());
+    each(|it: &Operation| family.get_or_create_owned(&[("operation", it.name())]))
 }
 
 /// A histogram with buckets from 25 microseconds to 13 seconds.
@@ -476,9 +389,10 @@ mod tests {
         assert!(zero.ends_with("# EOF\n"));
 
         metrics.request(Operation::Put, RequestOutcome::Done, Duration::from_millis(2));
-        metrics.set_transport_bytes(Direction::Received, 1_024);
-        metrics.set_connections(Party::Peer, 2);
-        metrics.set_storage_bytes(StoragePart::Memory, 64);
+        let stats =
+            TransportStats { received_bytes: 1_024, peers_connected: 2, ..Default::default() };
+        metrics.set_transport(&stats);
+        metrics.set_storage_bytes(0, 64, 0);
         metrics.commit(17, Duration::from_micros(70));
         metrics.event_loop_round(30, Duration::from_micros(40));
         metrics.read(3);

@@ -32,14 +32,14 @@ mod writer;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_ring::ShardCount;
-use quoit_storage::store::{Durability, Maintainer, Reader, Writer};
-use quoit_storage_files::tables::{Tables, TablesWork};
+use quoit_storage::store::{Durability, Expired, Maintainer, Reader, Writer};
+use quoit_storage_files::tables::Tables;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 pub use freezer::{FreezeError, Freezer, FrozenStore};
@@ -56,7 +56,7 @@ use reads::{Reads, read_loop};
 use removal::Removal;
 use requests::{take_documents, value_bytes};
 use throttle::Throttle;
-use writer::{Work, WriterChannel, WriterThread, lock_channel};
+use writer::{Work, WriterCommand, WriterThread};
 
 /// Number of reading threads. Most of them only wait for the disk, which is fastest with many reads at a time.
 const READER_COUNT: usize = 16;
@@ -109,7 +109,6 @@ pub struct Parts {
 
 /// The storage threads, as the event loop sees them.
 pub struct StorageWorker {
-    writes: WriterChannel,
     /// The channel to the document thread. `None` once the node stops.
     documents: Option<Sender<Requests>>,
     reads: Arc<Reads>,
@@ -193,8 +192,7 @@ impl StorageWorker {
             let work = move || further_compact_loop(&maintainer, &stop);
             threads.push(spawn(&format!("quoit-compact{number}"), Box::new(work))?);
         }
-        let writes = Arc::new(Mutex::new(Some(writes)));
-        let freezer = Freezer::new(writes.clone(), parts.maintainer, parts.tables);
+        let freezer = Freezer::new(writes, parts.maintainer, parts.tables);
         let removal = Arc::new(Removal::default());
         let findings = Arc::new(Findings::default());
         let repair = DamageRepair::new(freezer.clone(), removal.clone(), findings.clone());
@@ -203,7 +201,6 @@ impl StorageWorker {
         let work = move || compact_loop(&compacted, repair, reclaim, &stop);
         threads.push(spawn("quoit-compact", Box::new(work))?);
         let worker = Self {
-            writes,
             documents: Some(documents),
             freezer,
             removal,
@@ -231,7 +228,7 @@ impl StorageWorker {
             let _ = sender.send(documents);
         }
         if let Some(first) = writes.first()
-            && let Some(sender) = &*lock_channel(&self.writes)
+            && let Some(sender) = &*self.freezer.writes()
         {
             self.polling.on_submit(first.sent_at);
             let bytes = value_bytes(&writes);
@@ -260,9 +257,15 @@ impl StorageWorker {
         self.waiting_bytes.load(Ordering::Relaxed) as u64
     }
 
-    /// The work of flushes and compactions so far.
-    pub fn tables_work(&self) -> TablesWork {
-        self.freezer.tables().work()
+    /// The files of the tables.
+    pub(crate) fn tables(&self) -> &Tables {
+        self.freezer.tables()
+    }
+
+    /// Lets the writer drop the bytes of expired values, if that is worth its work. Call this about once a second.
+    pub(crate) fn allow_shedding(&self, expired: Expired) {
+        // Fails only while the node stops.
+        let _ = self.freezer.send(WriterCommand::Shed(expired));
     }
 
     /// The polling for commits, in which the event loop takes part.
@@ -295,7 +298,7 @@ impl StorageWorker {
     pub fn stop(mut self) {
         self.stopping.store(true, Ordering::Relaxed);
         self.freezer.tables().stop_compactions();
-        *lock_channel(&self.writes) = None;
+        *self.freezer.writes() = None;
         self.documents = None;
         self.reads.close();
         for thread in self.threads.drain(..) {

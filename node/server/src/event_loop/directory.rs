@@ -33,9 +33,9 @@ impl EventLoop {
         {
             self.storage.allow_shedding(expired);
         }
-        let freezer = self.storage.freezer();
+        let tables = self.storage.tables();
         if let Some(record) = self.core.record() {
-            freezer.tables().set_bookkeeping(disk_space::bookkeeping_tables(&record.tables));
+            tables.set_bookkeeping(disk_space::bookkeeping_tables(&record.tables));
         }
         let table_bytes = self.directories.note_table_bytes(self.shard, table_bytes);
         let directory = self.directories.of(self.shard);
@@ -56,7 +56,7 @@ impl EventLoop {
         let snapshot_bytes =
             || if is_only { self.snapshots.freeable_bytes(&directory.path) } else { 0 };
         let (hours, has_pending) = (self.forecast.full_in_hours(), self.backups.has_pending());
-        let invaded = freezer.tables().last_balance().filter(|it| it.free_bytes < it.reserve_bytes);
+        let invaded = tables.last_balance().filter(|it| it.free_bytes < it.reserve_bytes);
         let reserve = invaded.map(|balance| balance.reserve_bytes);
         let problem =
             disk_space::problem(space, table_bytes, reserve, hours, has_pending, snapshot_bytes);

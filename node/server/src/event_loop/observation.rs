@@ -9,7 +9,7 @@ use quoit_storage_files::tables::TablesWork;
 use super::EventLoop;
 use crate::log_target;
 use crate::memory;
-use crate::metrics::{ShardLoad, StoragePart};
+use crate::metrics::ShardLoad;
 use crate::shards::Ending;
 use crate::transport::TransportStats;
 
@@ -81,7 +81,7 @@ impl EventLoop {
         self.storage.findings().set_has_sloppy_table(has_sloppy);
         self.storage.decide_removal(|lost| self.core.may_give_up(lost, now));
         // In the order in which damage passes these stages, so that it is in one of them.
-        let is_verifying = self.storage.freezer().tables().has_doubts();
+        let is_verifying = self.storage.tables().has_doubts();
         let findings = self.storage.findings();
         self.core.set_file_state(is_verifying, findings.has_damage(), now);
         self.core.set_lost_stand_ins(findings.lost_stand_ins());
@@ -117,7 +117,7 @@ impl EventLoop {
             loads: vec![ShardLoad { requests: answered_requests(&status), busy: self.busy }],
             status,
             transport,
-            work: self.storage.tables_work(),
+            work: self.storage.tables().work(),
             table_bytes,
             waiting_bytes: self.storage.waiting_bytes(),
             in_flight: self.core.operation_count(),
@@ -134,10 +134,9 @@ impl EventLoop {
         if let Some(record) = self.core.record() {
             self.metrics.set_datacenters(&transport, record, self.node);
         }
-        self.metrics.set_storage_bytes(StoragePart::Tables, all.table_bytes);
-        self.metrics.set_storage_bytes(StoragePart::Memory, status.storage.memory_bytes);
+        let memory_bytes = status.storage.memory_bytes;
+        self.metrics.set_storage_bytes(all.table_bytes, memory_bytes, all.waiting_bytes);
         self.metrics.set_tables_work(all.work);
-        self.metrics.set_unreadable(status.storage.unreadable);
         self.report_files(&mut status);
         self.backups.report(&mut status);
         self.health.set_replica(status.node, status.recovering_vnodes);
@@ -146,12 +145,8 @@ impl EventLoop {
             self.metrics.take_tracking(&mut status, record);
         }
         self.metrics.set_status(&status);
-        self.metrics.set_storage_queued_bytes(all.waiting_bytes);
         self.metrics.set_in_flight(all.in_flight);
         self.metrics.set_shards(&all.loads);
-        if let Some(activity) = &status.activity {
-            self.metrics.set_activity(activity);
-        }
         self.metrics.set_layout(self.core.record().and_then(|record| record.layout.as_ref()));
         self.metrics.second_is_over(memory::resident_bytes());
     }

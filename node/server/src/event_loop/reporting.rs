@@ -17,7 +17,7 @@ impl EventLoop {
             self.share_hello();
         }
         if self.core.take_scrub_order() {
-            self.storage.freezer().tables().doubt_files(|_| true);
+            self.storage.tables().doubt_files(|_| true);
         }
         let busy = began.elapsed();
         self.busy += busy;

@@ -12,6 +12,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use super::latency_histogram;
+use super::series::{AddMetric, Counters};
 
 type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 
@@ -20,44 +21,29 @@ type Labels<const COUNT: usize> = [(&'static str, &'static str); COUNT];
 pub(super) struct ApiSeries {
     requests: Family<Labels<3>, Counter>,
     seconds: Family<Labels<2>, Histogram>,
-    chores: Family<Labels<1>, Counter>,
+    pub(super) chores: Counters,
     pub(super) failing_jobs: Gauge,
 }
 
 impl ApiSeries {
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self {
-            requests: Family::default(),
-            seconds: Family::new_with_constructor(latency_histogram),
-            chores: Family::default(),
-            failing_jobs: Gauge::default(),
-        };
-        registry.register(
-            "api_requests",
-            "Requests to the APIs of DynamoDB and S3, by operation and outcome",
-            series.requests.clone(),
-        );
-        registry.register(
-            "api_request_seconds",
-            "Time from the arrival of a request to the APIs of DynamoDB and S3 to its answer",
-            series.seconds.clone(),
-        );
-        registry.register(
-            "worker_chores",
-            "Background work for ordered tables, buckets and volumes, by kind",
-            series.chores.clone(),
-        );
-        registry.register(
-            "failing_jobs",
-            "Background jobs of this node that keep failing",
-            series.failing_jobs.clone(),
-        );
-        series
-    }
-
-    pub(super) fn set_chores(&self, chore: &'static str, total: u64) {
-        let counter = self.chores.get_or_create(&[("chore", chore)]);
-        counter.inc_by(total.saturating_sub(counter.get()));
+        Self {
+            requests: registry.add(
+                "api_requests",
+                "Requests to the APIs of DynamoDB and S3, by operation and outcome",
+            ),
+            seconds: registry.add_with(
+                "api_request_seconds",
+                "Time from the arrival of a request to the APIs of DynamoDB and S3 to its answer",
+                Family::new_with_constructor(latency_histogram),
+            ),
+            chores: registry.add(
+                "worker_chores",
+                "Background work for ordered tables, buckets and volumes, by kind",
+            ),
+            failing_jobs: registry
+                .add("failing_jobs", "Background jobs of this node that keep failing"),
+        }
     }
 
     pub(super) fn request(

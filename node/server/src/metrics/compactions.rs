@@ -4,10 +4,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quoit_storage_files::tables::TablesWork;
 
-use super::status::{Counters, gauge_value, label, raise_counter};
+use super::series::{AddMetric, Counters, gauge_value, label, raise_counter};
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct CompactionSeries {
     written_bytes: Counters,
     compactions: Counters,
@@ -18,23 +18,21 @@ pub(super) struct CompactionSeries {
 impl CompactionSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register(
-            "storage_written_bytes",
-            "Bytes of table files that flushes and compactions have written",
-            series.written_bytes.clone(),
-        );
-        registry.register("compactions", "Completed compactions", series.compactions.clone());
-        registry.register(
-            "compaction_backlog_bytes",
-            "Estimated input of the compactions that are due",
-            series.backlog_bytes.clone(),
-        );
-        registry.register(
-            "storage_runs",
-            "Greatest number of table files in which a key may be; writes slow down from 24 on, and wait at 36",
-            series.runs.clone(),
-        );
+        let series = Self {
+            written_bytes: registry.add(
+                "storage_written_bytes",
+                "Bytes of table files that flushes and compactions have written",
+            ),
+            compactions: registry.add("compactions", "Completed compactions"),
+            backlog_bytes: registry.add(
+                "compaction_backlog_bytes",
+                "Estimated input of the compactions that are due",
+            ),
+            runs: registry.add(
+                "storage_runs",
+                "Greatest number of table files in which a key may be; writes slow down from 24 on, and wait at 36",
+            ),
+        };
         series.show(TablesWork::default());
         series
     }

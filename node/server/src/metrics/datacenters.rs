@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use prometheus_client::registry::Registry;
 use quoit_ring::{ClusterRecord, NodeId};
 
-use super::status::{Counters, Seconds, label, raise_counter, set_seconds};
+use super::series::{AddMetric, Counters, Seconds, label, raise_counter, set_seconds};
 use crate::transport::TransportStats;
 
 /// The core's counters of relayed requests, each with its value of the label `result`.
@@ -14,7 +14,7 @@ const RELAYED: [(&str, &str); 2] =
     [("relayed_writes", "answered"), ("repeated_relays", "repeated")];
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct DatacenterSeries {
     bytes: Counters,
     round_trip_seconds: Seconds,
@@ -27,23 +27,21 @@ pub(super) struct DatacenterSeries {
 impl DatacenterSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register(
-            "datacenter_bytes",
-            "Bytes of UDP packets exchanged with the nodes of another datacenter",
-            series.bytes.clone(),
-        );
-        registry.register(
-            "datacenter_round_trip_seconds",
-            "Shortest network round trip to a node of another datacenter",
-            series.round_trip_seconds.clone(),
-        );
-        registry.register(
-            "relayed_writes",
-            "Writes that have reached a replica in another datacenter by way of its neighbour, or were repeated directly",
-            series.relayed_writes.clone(),
-        );
-        series
+        Self {
+            bytes: registry.add(
+                "datacenter_bytes",
+                "Bytes of UDP packets exchanged with the nodes of another datacenter",
+            ),
+            round_trip_seconds: registry.add(
+                "datacenter_round_trip_seconds",
+                "Shortest network round trip to a node of another datacenter",
+            ),
+            relayed_writes: registry.add(
+                "relayed_writes",
+                "Writes that have reached a replica in another datacenter by way of its neighbour, or were repeated directly",
+            ),
+            counted: Mutex::default(),
+        }
     }
 
     /// Updates the traffic with the datacenters in which `own` is not.

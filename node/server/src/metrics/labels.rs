@@ -1,9 +1,5 @@
 //! The values of the labels that are known when the program is built, such as `operation="get"`.
 
-use std::fmt::Write;
-
-use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
-
 /// What a client asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names say it")]
@@ -35,33 +31,6 @@ pub enum RequestOutcome {
     Unknown,
 }
 
-/// The direction of a transfer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Direction {
-    /// From this node.
-    Sent,
-    /// To this node.
-    Received,
-}
-
-/// The other end of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Party {
-    /// Another node.
-    Peer,
-    /// A client.
-    Client,
-}
-
-/// The place where stored data takes room.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum StoragePart {
-    /// The files of the sorted tables.
-    Tables,
-    /// The writes that the tables hold only in memory.
-    Memory,
-}
-
 /// An enum whose variants are the values of a label, and the indexes of the array that holds their series.
 pub(crate) trait Indexed: Copy + 'static {
     const ALL: &'static [Self];
@@ -84,11 +53,6 @@ macro_rules! indexed {
                 self as usize
             }
         }
-        impl EncodeLabelValue for $kind {
-            fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> std::fmt::Result {
-                encoder.write_str(self.name())
-            }
-        }
     };
 }
 
@@ -96,9 +60,6 @@ indexed!(Operation: Get = "get", Put = "put", Delete = "delete", Scan = "scan", 
     Status = "status", Transaction = "transaction");
 indexed!(RequestOutcome: Done = "done", Refused = "refused", Overloaded = "overloaded",
     Unavailable = "unavailable", Unknown = "unknown");
-indexed!(Direction: Sent = "sent", Received = "received");
-indexed!(Party: Peer = "peer", Client = "client");
-indexed!(StoragePart: Tables = "tables", Memory = "memory");
 
 #[cfg(test)]
 mod tests {
@@ -113,8 +74,5 @@ mod tests {
         }
         check::<Operation>();
         check::<RequestOutcome>();
-        check::<Direction>();
-        check::<Party>();
-        check::<StoragePart>();
     }
 }

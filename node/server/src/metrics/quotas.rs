@@ -8,10 +8,10 @@ use quoit_protocol::quota::Exceeded;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::{ClusterRecord, TableId};
 
-use super::status::{Counters, Gauges, Label, label, raise_counter};
+use super::series::{AddMetric, Counters, Gauges, Label, label, raise_counter, set_gauge};
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct QuotaSeries {
     refusals: Counters,
     full: Gauges,
@@ -22,18 +22,14 @@ pub(super) struct QuotaSeries {
 impl QuotaSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register(
-            "quota_refusals",
-            "Requests that this node has refused for a limit of their table",
-            series.refusals.clone(),
-        );
-        registry.register(
-            "table_full",
-            "1 while a table has reached the limit of its size",
-            series.full.clone(),
-        );
-        series
+        Self {
+            refusals: registry.add(
+                "quota_refusals",
+                "Requests that this node has refused for a limit of their table",
+            ),
+            full: registry.add("table_full", "1 while a table has reached the limit of its size"),
+            shown: Mutex::default(),
+        }
     }
 
     pub(super) fn show(&self, status: &NodeStatus, record: &ClusterRecord) {
@@ -41,9 +37,7 @@ impl QuotaSeries {
         let before = std::mem::take(&mut *shown);
         for table in record.tables.iter().filter(|table| table.quota.is_set()) {
             shown.insert(table.id);
-            self.full
-                .get_or_create_owned(&label("table_id", table.id.0))
-                .set(table.quota.is_full.into());
+            set_gauge(&self.full, label("table_id", table.id.0), table.quota.is_full.into());
             for (limit, labels) in limits(table.id) {
                 raise_counter(
                     &self.refusals,

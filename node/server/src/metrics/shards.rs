@@ -8,7 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::status::{Counters, Label, gauge_value, label, raise_counter};
+use super::series::{AddMetric, Counters, Label, gauge_value, label, raise_counter};
 
 /// What one shard has done since the start.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,7 +20,7 @@ pub struct ShardLoad {
 }
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ShardSeries {
     count: Gauge,
     requests: Counters,
@@ -30,18 +30,13 @@ pub(super) struct ShardSeries {
 impl ShardSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register("shards", "Shards that the node runs", series.count.clone());
-        registry.register(
-            "shard_requests",
-            "Requests that each shard has coordinated with success",
-            series.requests.clone(),
-        );
-        registry.register(
-            "shard_busy_seconds",
-            "Time in which the event loop of each shard has worked",
-            series.busy_seconds.clone(),
-        );
+        let series = Self {
+            count: registry.add("shards", "Shards that the node runs"),
+            requests: registry
+                .add("shard_requests", "Requests that each shard has coordinated with success"),
+            busy_seconds: registry
+                .add("shard_busy_seconds", "Time in which the event loop of each shard has worked"),
+        };
         series.show(&[ShardLoad::default()]);
         series
     }

@@ -5,22 +5,20 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quoit_protocol::status::TableStatus;
 use quoit_ring::TableId;
 
-use super::status::{Label, gauge_value, label};
+use super::series::{AddMetric, Gauges, label, set_gauge};
 
 /// Maximum number of tables that have series, the largest first.
 const TABLES_MAX: usize = 1_000;
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TableSeries {
-    bytes: Family<Label, Gauge>,
-    live_keys: Family<Label, Gauge>,
+    bytes: Gauges,
+    live_keys: Gauges,
     /// The tables that have series. Only outdated series are removed, so that a scrape never misses the others.
     shown: Mutex<BTreeSet<TableId>>,
 }
@@ -28,18 +26,15 @@ pub(super) struct TableSeries {
 impl TableSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register(
-            "table_bytes",
-            "Keys and values of a table that this replica stores, before compression",
-            series.bytes.clone(),
-        );
-        registry.register(
-            "table_live_keys",
-            "Keys of a table for which this replica stores a value",
-            series.live_keys.clone(),
-        );
-        series
+        Self {
+            bytes: registry.add(
+                "table_bytes",
+                "Keys and values of a table that this replica stores, before compression",
+            ),
+            live_keys: registry
+                .add("table_live_keys", "Keys of a table for which this replica stores a value"),
+            shown: Mutex::default(),
+        }
     }
 
     /// Updates the series. A table of which the replica stores nothing has none, so those of a dropped table end with its
@@ -50,9 +45,8 @@ impl TableSeries {
         held.sort_by_key(|held| std::cmp::Reverse(held.bytes));
         held.truncate(TABLES_MAX);
         for held in &held {
-            let labels = labels(held.table);
-            self.bytes.get_or_create_owned(&labels).set(gauge_value(held.bytes));
-            self.live_keys.get_or_create_owned(&labels).set(gauge_value(held.live_keys));
+            set_gauge(&self.bytes, labels(held.table), held.bytes);
+            set_gauge(&self.live_keys, labels(held.table), held.live_keys);
         }
         let present: BTreeSet<TableId> = held.iter().map(|held| held.table).collect();
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quoit_protocol::feed::{lag_entry, sweep_entry};
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::{ClusterRecord, Table, TableId};
 
-use super::status::{Counters, Label, Seconds, gauge_value, label, raise_counter, set_seconds};
+use super::series::{
+    AddMetric, Counters, Gauges, Label, Seconds, label, raise_counter, set_gauge, set_seconds,
+};
 
 /// The counters of the core that are shown under their own names, with their help texts.
 const COUNTERS: [(&str, &str); 3] = [
@@ -25,12 +25,12 @@ const COUNTERS: [(&str, &str); 3] = [
 ];
 
 /// All series of this module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct TrackingSeries {
     lag_seconds: Seconds,
     sweep_ratio: Seconds,
-    feed_bytes: Family<Label, Gauge>,
-    index_bytes: Family<Label, Gauge>,
+    feed_bytes: Gauges,
+    index_bytes: Gauges,
     counters: [Counters; COUNTERS.len()],
     /// The tables that have series. Only outdated series are removed, so that a scrape never misses the others.
     shown: Mutex<BTreeSet<TableId>>,
@@ -39,31 +39,26 @@ pub(super) struct TrackingSeries {
 impl TrackingSeries {
     /// Creates and registers all series.
     pub(super) fn new(registry: &mut Registry) -> Self {
-        let series = Self::default();
-        registry.register(
-            "table_lag_seconds",
-            "Age of the oldest event of a table that this replica holds, and that is not published yet",
-            series.lag_seconds.clone(),
-        );
-        registry.register(
-            "table_sweep_ratio",
-            "Progress of the sweep that this node runs for a feed or an index of a table, from 0 to 1",
-            series.sweep_ratio.clone(),
-        );
-        registry.register(
-            "table_feed_bytes",
-            "Published events of a table that this replica stores, before compression",
-            series.feed_bytes.clone(),
-        );
-        registry.register(
-            "table_index_bytes",
-            "Entries of the global indexes of a table that this replica stores, before compression",
-            series.index_bytes.clone(),
-        );
-        for ((name, help), family) in COUNTERS.into_iter().zip(&series.counters) {
-            registry.register(name, help, family.clone());
+        Self {
+            lag_seconds: registry.add(
+                "table_lag_seconds",
+                "Age of the oldest event of a table that this replica holds, and that is not published yet",
+            ),
+            sweep_ratio: registry.add(
+                "table_sweep_ratio",
+                "Progress of the sweep that this node runs for a feed or an index of a table, from 0 to 1",
+            ),
+            feed_bytes: registry.add(
+                "table_feed_bytes",
+                "Published events of a table that this replica stores, before compression",
+            ),
+            index_bytes: registry.add(
+                "table_index_bytes",
+                "Entries of the global indexes of a table that this replica stores, before compression",
+            ),
+            counters: COUNTERS.map(|(name, help)| registry.add(name, help)),
+            shown: Mutex::default(),
         }
-        series
     }
 
     pub(super) fn show(&self, status: &NodeStatus, record: &ClusterRecord) {
@@ -105,8 +100,8 @@ impl TrackingSeries {
             let bytes = |id: TableId| held.get(&id).copied().unwrap_or(0);
             let feed = table.tracking.as_ref().map_or(0, |tracking| bytes(tracking.log));
             let indexes = table.indexes().iter().map(|index| bytes(index.id)).sum();
-            self.feed_bytes.get_or_create_owned(&labels).set(gauge_value(feed));
-            self.index_bytes.get_or_create_owned(&labels).set(gauge_value(indexes));
+            set_gauge(&self.feed_bytes, labels.clone(), feed);
+            set_gauge(&self.index_bytes, labels, indexes);
         }
     }
 }

@@ -2,15 +2,15 @@
 //! tables.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Sender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quoit_storage::engine::Sequence;
 use quoit_storage::store::{CommitError, Maintainer};
 use quoit_storage_files::tables::{HeldTables, Tables};
 
-use super::writer::{SequenceSender, Work, WriterChannel, WriterCommand, lock_channel};
+use super::writer::{SequenceSender, Work, WriterCommand};
 
 /// Maximum number of attempts. An attempt fails if the memory that was closed for it was flushed together
 /// with later writes.
@@ -19,7 +19,9 @@ const ATTEMPTS_MAX: u32 = 16;
 /// Takes the state of the store at one moment. Any thread may call. The calls wait for a flush.
 #[derive(Clone)]
 pub struct Freezer {
-    writes: WriterChannel,
+    /// The channel to the writer. It is `None` once the node stops, because the writer ends when the last sender
+    /// is dropped.
+    writes: Arc<Mutex<Option<Sender<Work>>>>,
     maintainer: Maintainer,
     tables: Arc<Tables>,
 }
@@ -52,8 +54,13 @@ pub enum FreezeError {
 }
 
 impl Freezer {
-    pub(super) fn new(writes: WriterChannel, maintainer: Maintainer, tables: Arc<Tables>) -> Self {
-        Self { writes, maintainer, tables }
+    pub(super) fn new(writes: Sender<Work>, maintainer: Maintainer, tables: Arc<Tables>) -> Self {
+        Self { writes: Arc::new(Mutex::new(Some(writes))), maintainer, tables }
+    }
+
+    /// Locks the channel to the writer. A poisoned lock is harmless, because the threads that hold it only send.
+    pub(super) fn writes(&self) -> MutexGuard<'_, Option<Sender<Work>>> {
+        self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn maintainer(&self) -> &Maintainer {
@@ -114,9 +121,8 @@ impl Freezer {
         Ok(sequence.recv().map_err(|_| FreezeError::Stopping)??)
     }
 
-    fn send(&self, command: WriterCommand) -> Result<(), FreezeError> {
-        match lock_channel(&self.writes).as_ref().map(|writer| writer.send(Work::Command(command)))
-        {
+    pub(super) fn send(&self, command: WriterCommand) -> Result<(), FreezeError> {
+        match self.writes().as_ref().map(|writer| writer.send(Work::Command(command))) {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(FreezeError::Stopping),
         }

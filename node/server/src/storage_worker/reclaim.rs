@@ -271,7 +271,7 @@ fn steady_families(
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex, mpsc};
+    use std::sync::{Arc, mpsc};
     use std::{fs, thread};
 
     use quoit_ring::{HybridTime, Token};
@@ -314,7 +314,7 @@ mod tests {
                 closed.send(Ok(Sequence(1))).unwrap();
             }
         });
-        let freezer = Freezer::new(Arc::new(Mutex::new(Some(writes))), opened.maintainer, tables);
+        let freezer = Freezer::new(writes, opened.maintainer, tables);
         ReclaimTrigger::new(opened.reader).begin_if_due(&freezer).unwrap();
         assert!(matches!(freezer.tables().reclaim(), Reclaim::Running(FamilyId::Shared, _)));
     }

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,7 +14,6 @@ use quoit_storage::store::{CommitError, Durability, Expired, Shedding, Writer};
 use quoit_storage_files::tables::Tables;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::StorageWorker;
 use super::polling::Polling;
 use super::requests::{
     Answered, Answers, Request, Requests, is_mutation, mutation_of, single_write_sent_at,
@@ -52,17 +51,6 @@ pub(super) enum Work {
     Command(WriterCommand),
 }
 
-/// The channel to the writer. It is `None` once the node stops, because the writer ends when the last sender
-/// is dropped.
-pub(super) type WriterChannel = Arc<Mutex<Option<Sender<Work>>>>;
-
-/// Locks the channel. A poisoned lock is harmless, because the threads that hold it only send.
-pub(super) fn lock_channel(
-    writes: &WriterChannel,
-) -> std::sync::MutexGuard<'_, Option<Sender<Work>>> {
-    writes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A command that the writer executes between two commits.
 pub(super) enum WriterCommand {
     /// Close the tables' memory, which then contains everything that was committed.
@@ -80,16 +68,6 @@ pub(super) enum WriterCommand {
 pub(super) type SequenceSender = SyncSender<Result<Sequence, CommitError>>;
 /// Ranges of keys in the tables.
 pub(super) type KeyRanges = Vec<Range<Bytes>>;
-
-impl StorageWorker {
-    /// Lets the writer drop the bytes of expired values, if that is worth its work. Call this about once a second.
-    pub(crate) fn allow_shedding(&self, expired: Expired) {
-        if let Some(sender) = &*lock_channel(&self.writes) {
-            // Cannot fail: the writer ends only after this sender was dropped.
-            let _ = sender.send(Work::Command(WriterCommand::Shed(expired)));
-        }
-    }
-}
 
 impl WriterCommand {
     fn execute(self, writer: &mut Writer, expired: &mut Expired) {
