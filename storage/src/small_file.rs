@@ -123,6 +123,14 @@ impl SmallFile {
         SmallFile { overwrites: true, frees_spares: true, ..self }
     }
 
+    /// The newest intact copy, for a reader that does not own the document. Repairs nothing.
+    pub fn peek(&self) -> Option<Bytes> {
+        match [0, 1].into_iter().flat_map(|index| self.read(index)).max_by_key(Copy::generation)? {
+            Copy::Valid { bytes, .. } => Some(bytes),
+            Copy::Missing | Copy::Bad(_) => None,
+        }
+    }
+
     /// Loads the newest intact copy; `None` if the document was never saved. Repairs the other copy before it
     /// returns, so the next damage cannot destroy the document.
     pub fn load(&self) -> Result<Option<Loaded>, SmallFileError> {

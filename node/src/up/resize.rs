@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::Arc;
 
 use quoit_certificates::authority::{IssuedIds, used_ids};
 use quoit_cli::members::{stage_missing, start_plan};
@@ -15,8 +14,6 @@ use quoit_client::{Client, ClientBuilder, ConnectError};
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
 use quoit_ring::{ClusterRecord, NodeId};
-use quoit_storage::disk::Disk;
-use quoit_storage::small_file::SmallFile;
 use quoit_storage_files::disk::FileDisk;
 
 use super::manifest::{Manifest, check_nodes};
@@ -24,7 +21,7 @@ use super::{Cluster, READY_TIMEOUT, UpError};
 use crate::config::Config;
 use crate::shard_folders::ShardFolders;
 
-/// The latest cluster record in a node's data directories; `None` if there is none, or if the node runs.
+/// The latest cluster record in a node's data directories; `None` if there is none.
 pub(super) fn record_of(config: &Config) -> Option<ClusterRecord> {
     let tops = config.node.directories().iter().filter_map(|top| ShardFolders::of(top).ok());
     let folders = tops.flat_map(|top| Vec::from_iter(top.paths()));
@@ -32,11 +29,7 @@ pub(super) fn record_of(config: &Config) -> Option<ClusterRecord> {
 }
 
 fn record_in(folder: &Path) -> Option<ClusterRecord> {
-    // `FileDisk::open` would write into a directory whose disk is not mounted.
-    ["a", "b"].iter().find(|copy| folder.join(RECORD_FILE).with_extension(copy).exists())?;
-    let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(folder).ok()?);
-    let loaded = SmallFile::new(disk, RECORD_FILE).load().ok()??;
-    RecordState::read(Some(&loaded.bytes[..]), None).ok()?.record
+    RecordState::read(Some(&FileDisk::peek(folder, RECORD_FILE)?), None).ok()?.record
 }
 
 /// Whether a node that does not run has left its cluster.
@@ -166,12 +159,14 @@ impl Cluster {
 mod tests {
     use std::fs::{File, TryLockError};
     use std::net::SocketAddr;
+    use std::sync::Arc;
 
     use quoit_certificates::authority::ISSUED;
     use quoit_ring::layout::Layout;
     use quoit_ring::{
         ClusterId, Member, RingKey, Table, TableId, TableOptions, VnodeCount, Zone, assignment,
     };
+    use quoit_storage::small_file::SmallFile;
 
     use super::*;
 
@@ -211,6 +206,18 @@ mod tests {
 
     fn unchecked(_: &Manifest, _: &[u16]) -> Result<(), UpError> {
         Ok(())
+    }
+
+    #[test]
+    fn a_look_at_the_record_writes_nothing_into_a_directory_that_is_being_removed() {
+        let scratch = tempfile::tempdir().unwrap();
+        let disk = Arc::new(FileDisk::open(scratch.path()).unwrap());
+        SmallFile::new(disk, RECORD_FILE).save(b"no record").unwrap();
+        for name in ["LOCK", &format!("{RECORD_FILE}.a")] {
+            std::fs::remove_file(scratch.path().join(name)).unwrap();
+        }
+        assert_eq!(record_in(scratch.path()), None);
+        assert_eq!(scratch.path().read_dir().unwrap().count(), 1);
     }
 
     #[test]

@@ -2,12 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_ring::NodeId;
 use quoit_sandbox::{Process, Up, describe, succeeds, until, wanted};
-use quoit_storage::small_file::SmallFile;
 use quoit_storage_files::disk::FileDisk;
 use serde_json::Value;
 
@@ -71,15 +69,8 @@ fn wait_for_status(up: &Up, what: &str, is_wanted: impl Fn(&Value) -> bool) {
 fn wait_until_remembered(up: &Up, starts: u64) {
     for peer in ["n1", "n3"] {
         until("a peer remembers the start", || {
-            // The running peer has locked its directory, so read a copy.
-            let copy = tempfile::tempdir().expect("a temporary directory");
-            for name in ["a", "b"].map(|ending| format!("{CONTINUITY_FILE}.{ending}")) {
-                fs::copy(up.directory.join(peer).join("data").join(&name), copy.path().join(name))
-                    .ok()?;
-            }
-            let disk = Arc::new(FileDisk::open(copy.path()).ok()?);
-            let loaded = SmallFile::new(disk, CONTINUITY_FILE).load().ok()??;
-            let peers = ContinuityState::read(Some(&loaded.bytes)).ok()??.peers;
+            let bytes = FileDisk::peek(&up.directory.join(peer).join("data"), CONTINUITY_FILE)?;
+            let peers = ContinuityState::read(Some(&bytes)).ok()??.peers;
             peers.into_iter().find(|(id, life)| *id == NodeId(2) && life.starts >= starts)
         });
     }

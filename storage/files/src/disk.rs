@@ -12,7 +12,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quoit_storage::disk::{Disk, DiskFile};
+use quoit_storage::small_file::SmallFile;
 use rustix::fs::{FallocateFlags, FlockOperation};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -30,7 +32,7 @@ const PIECE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub struct FileDisk {
     root: PathBuf,
-    _lock: Arc<File>,
+    _lock: Option<Arc<File>>,
 }
 
 /// The process that has locked a directory.
@@ -52,7 +54,7 @@ impl FileDisk {
             Ok(()) => {
                 // Only operators and `holder` need the process id, so an error (a full disk for instance) is harmless.
                 let _ = write_process(&lock);
-                Ok(FileDisk { root, _lock: Arc::new(lock) })
+                Ok(FileDisk { root, _lock: Some(Arc::new(lock)) })
             }
             Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::new(
                 io::ErrorKind::WouldBlock,
@@ -86,6 +88,11 @@ impl FileDisk {
             }
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Reads a document in a directory that another process may open or remove at any time. Neither locks nor writes.
+    pub fn peek(root: &Path, document: &str) -> Option<Bytes> {
+        SmallFile::new(Arc::new(Self { root: root.to_owned(), _lock: None }), document).peek()
     }
 
     /// The directory.
@@ -303,7 +310,6 @@ mod tests {
     use quoit_storage::disk::is_full;
     use quoit_storage::engine::Sequence;
     use quoit_storage::log::{Log, LogOptions, RecoveredEntry, Tail};
-    use quoit_storage::small_file::SmallFile;
 
     use super::*;
 
