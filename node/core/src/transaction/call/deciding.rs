@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use quoit_protocol::transaction::TransactionVerdict;
+use quoit_protocol::transaction::{IDEMPOTENCY_MS, TransactionVerdict};
 use quoit_protocol::{Failure, FailureCode, Got};
 
 use super::{Call, Phase, Surroundings, faulty_answer};
@@ -20,6 +20,9 @@ use crate::messages::tasks::{KeyTask, TaskDone};
 use crate::messages::transactions::{Finding, TransactionTask};
 use crate::transaction::ending::Endings;
 use crate::turn::own_requests::OwnAction;
+
+/// The age of a call up to which another home still has its commit. The other half is left for clocks that differ.
+const RECALLED_MS_MAX: u64 = IDEMPOTENCY_MS / 2;
 
 impl Call {
     /// Reads the decision, so that a call that is done already writes nothing.
@@ -34,6 +37,10 @@ impl Call {
             return self.answer_earlier(&sibling.value, around);
         }
         if self.other_homes.pop().is_some() {
+            // Only the home's own commit checks how far back a decision remembers. This one may have expired.
+            if got.time >= self.parts.begun.plus_ms(RECALLED_MS_MAX) {
+                return self.on_forgotten(self.parts.is_repeated, around);
+            }
             return self.ask_decision(Phase::Recalling, OwnAction::Get(None), around);
         }
         if self.holds_keys { self.commit(around) } else { self.begin_try(around) }
@@ -65,12 +72,8 @@ impl Call {
     ) -> Progress {
         let owner = self.owner.clone().expect("a try has begun");
         if let Some(Finding::Forgotten { is_retried }) = done.finding.as_deref() {
-            self.end_try(Endings::give_up, around);
             let may_have_committed = *is_retried || self.commits > 1 + u32::from(self.aborts);
-            return match self.parts.is_repeated || may_have_committed {
-                true => self.refuse(around),
-                false => self.answer_outdated(around),
-            };
+            return self.on_forgotten(self.parts.is_repeated || may_have_committed, around);
         }
         let Some(value) = &done.value else { return self.on_aborted(around) };
         match Decision::decode(value) {
@@ -84,6 +87,12 @@ impl Call {
             }
             None => self.pause(faulty_answer(), around),
         }
+    }
+
+    /// Ends a call that has begun too long ago to commit.
+    fn on_forgotten(&mut self, may_be_done: bool, around: &mut Surroundings<'_, '_>) -> Progress {
+        self.end_try(Endings::give_up, around);
+        if may_be_done { self.refuse(around) } else { self.answer_outdated(around) }
     }
 
     /// Makes sure that no call with this id has committed, and that none which has begun so far ever will.

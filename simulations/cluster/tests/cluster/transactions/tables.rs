@@ -2,7 +2,7 @@
 
 use quoit_protocol::members::MembersChange;
 use quoit_protocol::status::AskStatus;
-use quoit_protocol::transaction::{Step, Transact, TransactionVerdict};
+use quoit_protocol::transaction::{IDEMPOTENCY_MS, Step, Transact, TransactionVerdict};
 use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
 use quoit_ring::layout::Stage;
 use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
@@ -124,4 +124,24 @@ fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
     let twins = [send(&mut bank, "second", other, 1), send(&mut bank, "second", table, 2)];
     assert!(twins.map(|it| verdict(&mut bank, it)).contains(&TransactionVerdict::DoneEarlier));
     assert_eq!(bank.read("a"), "2");
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_late_repetition_does_not_pay_again_what_another_home_has_forgotten() {
+    let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
+    let other = bank.world.table("other", options(ConflictPolicy::Register));
+    rescale(&mut bank, 4);
+    bank.world.run_until("N has changed", |world| {
+        world.ids().iter().all(|id| world.record(*id).rescaling().is_none())
+    });
+    let steps = vec![bank.add("a", 1), Step { table: other, ..bank.add("b", 1) }];
+    let call = Transact { is_named: true, ..*bank.call(node(1), steps) };
+    let first = bank.world.send(node(1), Box::new(call.clone()));
+    assert_eq!(bank.wait(first).map(|it| it.verdict), Ok(TransactionVerdict::Done));
+    bank.world.run_ms(IDEMPOTENCY_MS + 1_000);
+    let head = bank.world.head(node(2), other, &call.id);
+    let late = bank.world.send(node(2), Box::new(Transact { head, is_repeated: true, ..call }));
+    assert!(bank.wait(late).is_err_and(|it| it.unknown));
+    assert_eq!(bank.read("a"), "1");
 }
