@@ -16,7 +16,7 @@ use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::client::{Client, DriverHandle, Known, trail_of};
+use crate::client::{Client, Known, trail_of};
 use crate::runtime::Tokio;
 use crate::transport::connection::{CERTIFICATE_REFUSED, NODE_REFUSED};
 use crate::transport::contacts::Contacts;
@@ -486,22 +486,17 @@ impl ClientBuilder {
         );
         let dropped_count = driver.dropped_count();
         tokio::spawn(driver.run(self.contacts));
-        let handle = DriverHandle::new(
-            commands,
-            known_seen,
-            Arc::new(clock),
-            self.in_flight_max,
-            self.profile,
-            dropped_count,
-        );
+        let client =
+            Client::driven_by(Arc::new(clock), commands, known_seen, self.profile, dropped_count);
         // A slow resolver must not use up the time for an attempt to connect.
         let timeout =
             self.connect_timeout.saturating_sub(began.elapsed()).max(self.connect_timeout / 2);
-        let submission = handle
+        let submission = client
+            .driver
             .submit(Request::new(AskRecord {}), None, &Profile::new().timeout(timeout))
             .map_err(ConnectError::from_session)?;
         match submission.outcome().await {
-            Some(Ok(_)) => Ok(Client::new(handle)),
+            Some(Ok(_)) => Ok(client),
             Some(Err(error)) => Err(ConnectError::from_session(error).with_unresolved(&unresolved)),
             None => Err(ConnectError::Unreachable(Trail::default())),
         }

@@ -133,25 +133,6 @@ impl Ended {
 }
 
 impl DriverHandle {
-    pub(crate) fn new(
-        commands: mpsc::Sender<Command>,
-        known: watch::Receiver<Known>,
-        runtime: Arc<dyn Runtime>,
-        in_flight_max: usize,
-        profile: Profile,
-        dropped_count: DroppedCount,
-    ) -> Self {
-        Self {
-            commands,
-            known,
-            runtime,
-            in_flight_max,
-            profile,
-            dropped_count,
-            views: Mutex::default(),
-        }
-    }
-
     pub(crate) fn record(&self) -> Arc<ClusterRecord> {
         self.known.borrow().record.clone().expect("a client is handed out once it knows a record")
     }
@@ -252,16 +233,13 @@ impl Client {
         commands: mpsc::Sender<Command>,
         known: watch::Receiver<Known>,
         profile: Profile,
+        dropped_count: DroppedCount,
     ) -> Self {
         let in_flight_max = commands.max_capacity();
-        Self::new(DriverHandle::new(
-            commands,
-            known,
-            runtime,
-            in_flight_max,
-            profile,
-            Arc::default(),
-        ))
+        let views = Mutex::default();
+        let driver =
+            DriverHandle { commands, known, runtime, in_flight_max, profile, dropped_count, views };
+        Self { driver: Arc::new(driver) }
     }
 
     /// A handle for a table of any record.
@@ -274,10 +252,6 @@ impl Client {
     #[doc(hidden)]
     pub fn runtime(&self) -> &(dyn Runtime + 'static) {
         &*self.driver.runtime
-    }
-
-    pub(crate) fn new(driver: DriverHandle) -> Self {
-        Self { driver: Arc::new(driver) }
     }
 
     /// The client that a table's handle belongs to.

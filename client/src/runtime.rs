@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, Either, select};
 use quoit_objects::Tuning;
+pub use quoit_protocol::Backoff;
 use quoit_protocol::condition::TRACE_MS_MIN;
 pub use quoit_session::Instant;
 use tokio::sync::oneshot;
@@ -73,6 +74,12 @@ impl dyn Runtime {
         Task(result)
     }
 
+    /// Waits for a random part of a pause, so that rivals do not meet again.
+    pub(crate) async fn give_way(&self, pause: Duration) {
+        let part_us = self.random() % (pause.as_micros() + 1);
+        self.sleep(Duration::from_micros(part_us as u64)).await;
+    }
+
     /// A random id.
     pub(crate) fn new_id(&self) -> (u64, u64) {
         let number = self.random();
@@ -96,52 +103,9 @@ pub async fn unless<T>(end: impl Future, work: impl Future<Output = T>) -> Optio
     }
 }
 
-/// Pauses that double up to a limit. As an iterator it never ends.
-#[derive(Debug, Clone)]
-pub struct Backoff {
-    next_ms: u64,
-    ms_max: u64,
-}
-
-impl Backoff {
-    /// Pauses from `first_ms` to `ms_max` milliseconds.
-    pub const fn new(first_ms: u64, ms_max: u64) -> Self {
-        Self { next_ms: first_ms, ms_max }
-    }
-
-    /// The next pause.
-    pub fn pause(&mut self) -> Duration {
-        let pause = Duration::from_millis(self.next_ms);
-        self.next_ms = self.next_ms.saturating_mul(2).min(self.ms_max);
-        pause
-    }
-
-    /// Waits for a random part of the next pause, so that rivals do not meet again.
-    pub(crate) async fn give_way(&mut self, runtime: &dyn Runtime) {
-        let part_us = runtime.random() % (self.pause().as_micros() + 1);
-        runtime.sleep(Duration::from_micros(part_us as u64)).await;
-    }
-}
-
-impl Iterator for Backoff {
-    type Item = Duration;
-
-    fn next(&mut self) -> Option<Duration> {
-        Some(self.pause())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn pauses_double_up_to_their_limit() {
-        assert_eq!(
-            Vec::from_iter(Backoff::new(3, 20).take(5).map(|it| it.as_millis())),
-            [3, 6, 12, 20, 20]
-        );
-    }
 
     #[tokio::test]
     async fn a_task_that_is_dropped_does_not_go_on() {

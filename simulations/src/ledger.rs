@@ -336,6 +336,7 @@ impl Ledger {
             ttl_ms: match operation.action {
                 Action::PutFor(ttl_ms) => Some(ttl_ms.into()),
                 Action::PutRestored => None,
+                Action::AddOne => None,
                 _ => self.tables[operation.table as usize].ttl_ms,
             },
         };

@@ -272,6 +272,12 @@ pub struct Table {
 }
 
 impl Table {
+    /// A strict table whose R and W are the majority.
+    pub(crate) fn majorities(policy: ConflictPolicy, replication: u8) -> Self {
+        let majority = replication / 2 + 1;
+        Self { policy, replication, read: majority, write: majority, ttl_ms: None, sloppy: false }
+    }
+
     /// Whether read and write quorums always overlap. Only then may the checkers expect a read to
     /// include every write that was acknowledged before the read began.
     pub fn intersects(&self) -> bool {

@@ -112,7 +112,7 @@ pub(crate) struct World {
     /// The history of each machine, by its index.
     histories: Vec<History>,
     /// The events for which the cluster has an alarm.
-    planned: BTreeMap<Alarm, Event>,
+    planned: BTreeMap<Alarm, Box<dyn Event>>,
     genesis: Genesis,
     operator: Operator,
     moments: Moments,

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
-    ClientResponse, Expiry, Export, ExportKeys, Get, Got, Head, Key, KeyPage, Page, Scan,
+    Backoff, ClientResponse, Expiry, Export, ExportKeys, Get, Got, Head, Key, KeyPage, Page, Scan,
     ScanDescending, Seen, Sibling, Write,
 };
 use quoit_ring::{Companion, Level, TableId, VnodeIndex};
@@ -22,8 +22,8 @@ pub const PAGE_ROWS: u32 = 1_000;
 pub(crate) const BATCH: usize = 32;
 /// Maximum number of attempts of a conditional write that others overtake.
 pub const RACES_MAX: u32 = 16;
-/// Maximum pause after a lost race, in milliseconds.
-const PAUSE_MS_MAX: u64 = 128;
+/// The longest pauses after lost races.
+const PAUSES: Backoff = Backoff::new(2, 128);
 
 /// A request that is under way.
 pub type Pending<T, E = Error> = BoxFuture<'static, Result<T, E>>;
@@ -105,7 +105,7 @@ impl Table {
 
     /// Waits for a random time that grows with the number of lost races.
     pub async fn back_off(&self, races: u32) {
-        let most_ms = PAUSE_MS_MAX.min(2 << races.min(16));
+        let most_ms = PAUSES.clone().nth(races as usize).map_or(1, |it| it.as_millis() as u64);
         self.cluster.sleep(self.cluster.random() as u64 % most_ms).await;
     }
 

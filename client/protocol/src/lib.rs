@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod activity;
+mod backoff;
 pub mod backup;
 pub mod change;
 mod class;
@@ -36,6 +37,7 @@ pub mod transaction;
 mod version;
 mod write;
 
+pub use backoff::Backoff;
 pub use class::{Cause, Class};
 pub use client_message::{ClientRequest, ClientResponse};
 pub use expiry::Expiry;

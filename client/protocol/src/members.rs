@@ -1,7 +1,11 @@
 //! Requests about changes of the cluster's members. `quoit plan` computes a plan from the answer, and `quoit apply`
 //! sends it to a node.
 
-use quoit_ring::layout::{Marks, Plan, Staged, planned_owners};
+use std::collections::BTreeMap;
+
+use quoit_ring::layout::{
+    Marks, Plan, Rejected, Staged, planned_owners, recover, recover_accepted,
+};
 use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, ShardCount, TableId};
 use serde::{Deserialize, Serialize};
 
@@ -193,6 +197,31 @@ pub struct CopyingStatus {
     /// Maximum rate while clients are active, in bytes per second; 0 if the node does not say.
     #[serde(default)]
     pub busy_bytes_per_second_max: u64,
+}
+
+/// The latest record that the members know: by version; then one in force before one that was only accepted; then by
+/// ballot. An accepted record may have been decided with the votes of lost members.
+pub fn latest_record(answers: &BTreeMap<NodeId, Members>) -> Option<&ClusterRecord> {
+    let in_force = answers.values().filter_map(|members| Some((members.record.as_ref()?, None)));
+    let accepted = answers.values().flat_map(|members| &members.accepted);
+    let all = in_force.chain(accepted.map(|it| (&it.record, Some(it.ballot))));
+    let latest = all.max_by_key(|(record, ballot)| (record.epoch, ballot.is_none(), *ballot));
+    latest.map(|(record, _)| record)
+}
+
+/// The record for [`MembersChange::Recover`]: it continues the [`latest_record`] without the lost members.
+pub fn recovered_record(
+    latest: &ClusterRecord,
+    lost: &[NodeId],
+    answers: &BTreeMap<NodeId, Members>,
+) -> Result<ClusterRecord, Rejected> {
+    let incarnation = |it: &Members| (it.node, it.votes_as.unwrap_or(latest.incarnation(it.node)));
+    let incarnations = Vec::from_iter(answers.values().map(incarnation));
+    if answers.values().any(|members| members.record.as_ref() == Some(latest)) {
+        recover(latest, lost, &incarnations)
+    } else {
+        recover_accepted(latest, lost, &incarnations)
+    }
 }
 
 /// The name of a plan: four hexadecimal digits. `quoit plan` shows the name, and `quoit apply` takes it as an argument,

@@ -160,7 +160,7 @@ impl Table {
             if let Some(written) = written.map_err(UpdateError::Write)? {
                 return Ok(Updated { written: Some(written), rounds });
             }
-            pauses.give_way(&*self.driver.runtime).await;
+            self.driver.runtime.give_way(pauses.pause()).await;
         }
         let rounds = ROUNDS_MAX;
         Err(if self.is_register() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
-use quoit_ring::Code;
+use quoit_ring::{Code, Epoch};
 
 use crate::tracking::TrackingChange;
 use crate::{
@@ -115,53 +115,28 @@ impl NewTable {
     }
 
     /// The oldest message that suffices, so that nodes of earlier releases create all tables that they know.
-    fn into_change(self, record: &ClusterRecord) -> Result<TableChange, TableChangeError> {
+    #[doc(hidden)]
+    pub fn into_change(self, since: Epoch) -> TableChange {
+        use TableChange::*;
         let Self { name, kind, options, datacenters, tracking } = self;
-        options.check(&name, record.members.len()).map_err(TableChangeError::Options)?;
-        let since = record.epoch;
-        Ok(match kind {
+        let (grace_ms, code) = match kind {
+            NewKind::Bucket { grace_ms, code } => (Some(grace_ms), code),
+            _ => (None, None),
+        };
+        match kind {
             NewKind::Plain if !tracking.is_empty() => {
-                TableChange::CreateTracked { name, options, datacenters, tracking }
+                CreateTracked { name, options, datacenters, tracking }
             }
-            NewKind::Plain if datacenters.is_empty() => TableChange::Create { name, options },
-            NewKind::Plain => TableChange::CreatePlaced { name, options, datacenters },
-            NewKind::Items { schema, .. } => TableChange::CreateWithSchema {
-                name,
-                options,
-                datacenters,
-                schema,
-                tracking,
-                since,
-            },
-            NewKind::Ordered => TableChange::CreateOrdered {
-                name,
-                options,
-                datacenters,
-                tracking,
-                grace_ms: None,
-                code: None,
-                since,
-            },
-            NewKind::Bucket { grace_ms, code } => TableChange::CreateOrdered {
-                name,
-                options,
-                datacenters,
-                tracking,
-                grace_ms: Some(grace_ms),
-                code,
-                since,
-            },
-            NewKind::Volumes if tracking.is_empty() => {
-                TableChange::CreateForVolumes { name, options, datacenters, since }
+            NewKind::Plain if datacenters.is_empty() => Create { name, options },
+            NewKind::Plain => CreatePlaced { name, options, datacenters },
+            NewKind::Items { schema, .. } => {
+                CreateWithSchema { name, options, datacenters, schema, tracking, since }
             }
-            NewKind::Volumes => {
-                return Err(TableChangeError::Refused {
-                    code: crate::FailureCode::Invalid,
-                    message: quoit_ring::OrderError::VolumeOption.to_string(),
-                    trail: crate::Trail::default(),
-                });
+            NewKind::Ordered | NewKind::Bucket { .. } => {
+                CreateOrdered { name, options, datacenters, tracking, grace_ms, code, since }
             }
-        })
+            NewKind::Volumes => CreateForVolumes { name, options, datacenters, since },
+        }
     }
 }
 
@@ -193,7 +168,18 @@ impl Client {
         if !table.datacenters.is_empty() {
             table.place(&record)?;
         }
-        self.change_tables(&table.name.clone(), table.into_change(&record)?).await
+        table
+            .options
+            .check(&table.name, record.members.len())
+            .map_err(TableChangeError::Options)?;
+        if table.kind == NewKind::Volumes && !table.tracking.is_empty() {
+            return Err(TableChangeError::Refused {
+                code: crate::FailureCode::Invalid,
+                message: quoit_ring::OrderError::VolumeOption.to_string(),
+                trail: crate::Trail::default(),
+            });
+        }
+        self.change_tables(&table.name.clone(), table.into_change(record.epoch)).await
     }
 
     /// The numbers of a caller that must name all datacenters, so that none at all is a mistake too.

@@ -79,7 +79,7 @@ impl Client {
                 }
                 Err(error) => return Err(error),
             }
-            pauses.give_way(&*self.driver.runtime).await;
+            self.driver.runtime.give_way(pauses.pause()).await;
         }
         Err(TransactionError::Overtaken { rounds: ROUNDS_MAX })
     }

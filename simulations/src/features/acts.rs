@@ -160,20 +160,11 @@ impl Feature {
         })
     }
 
-    /// Whether a schedule can give both features to one table.
+    /// Whether one table can have both features.
     pub(super) fn can_meet(self, other: Self) -> bool {
         use Feature::*;
-        let exclusive: [&[Self]; 8] = [
-            &[OneReplica, TwoReplicas, ManyReplicas],
-            &[Sloppy, Conditions],
-            // The product allows the others, but no schedule has them. Conditions are checked in a table of their own.
-            &[Conditions, OtherLevels],
-            &[Conditions, Expiry],
-            &[Conditions, LargeValues],
-            &[ExpiringCounters, Expiry],
-            &[OneReplica, OwnNumbers],
-            &[Sloppy, Rescaling],
-        ];
+        let exclusive: [&[Self]; 2] =
+            [&[OneReplica, TwoReplicas, ManyReplicas], &[Sloppy, Conditions]];
         let kinds = self.kinds_of_tables().zip(other.kinds_of_tables());
         kinds.is_none_or(|(one, other)| one.split(' ').any(|kind| other.contains(kind)))
             && !exclusive.iter().any(|group| group.contains(&self) && group.contains(&other))

@@ -8,7 +8,7 @@
 //!    A write that began after the acknowledgement of another one has the later event.
 
 use quoit_protocol::feed::{EventKind, FeedEvent};
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, WallTime};
 
 use crate::decisions::Value;
 use crate::ledger::PastWrite;
@@ -24,6 +24,8 @@ pub(crate) struct Decided {
     pub(crate) is_last_final: bool,
     /// The stamps of the events that releases have made.
     pub(crate) releases: Vec<(u64, HybridTime)>,
+    /// When an expiry attribute of the table has first ended.
+    pub(crate) rule_ended: Option<WallTime>,
 }
 
 /// Looks for an event that does not follow from the one before it, and for a decided value without an event.
@@ -36,7 +38,7 @@ pub(crate) fn find_gap(events: &[&FeedEvent], decided: &Decided) -> Option<Strin
         if chain.last() != Some(&event.old.as_ref().map(Value::of)) {
             return Some(format!("{} follows the value {:?}", shown(event), chain.last()));
         }
-        if !has_right_kind(event, decided.releases.contains(&event.stamp)) {
+        if !has_right_kind(event, decided) {
             return Some(format!("{} has the wrong kind", shown(event)));
         }
         chain.push(event.new.first().map(Value::of));
@@ -51,15 +53,18 @@ pub(crate) fn find_gap(events: &[&FeedEvent], decided: &Decided) -> Option<Strin
 }
 
 /// Whether the kind of an event fits its values. A value that has expired is replaced only by the event of its expiry,
-/// or by a release: no value expires under an intent. A renewal of the expiry is not judged, because events do not show when the attribute has ended.
-fn has_right_kind(event: &FeedEvent, is_release: bool) -> bool {
+/// or by a release: no value expires under an intent. Its expiry may also be renewed, if its attribute had ended before.
+fn has_right_kind(event: &FeedEvent, decided: &Decided) -> bool {
+    let is_release = decided.releases.contains(&event.stamp);
+
     let expires = event.old.as_ref().and_then(|old| old.expires).map(|time| time.wall());
     let was_live = is_release || expires.is_none_or(|end| end >= event.time);
     let is_renewal = event.old.iter().zip(&event.new).any(|(old, new)| {
         (old.written, old.checksum) == (new.written, new.checksum) && old.expires != new.expires
     });
+    let is_outdated = decided.rule_ended.is_some() && decided.rule_ended <= expires;
     match event.kind {
-        EventKind::Put => event.new.len() == 1 && (was_live || is_renewal),
+        EventKind::Put => event.new.len() == 1 && (was_live || (is_renewal && is_outdated)),
         EventKind::Delete => event.new.is_empty() && event.old.is_some() && was_live,
         EventKind::Expire => event.new.is_empty() && expires.is_some_and(|end| end <= event.time),
     }
@@ -115,7 +120,6 @@ pub(crate) fn shown(event: &FeedEvent) -> String {
 #[cfg(test)]
 pub(super) mod tests {
     use quoit_protocol::Sibling;
-    use quoit_ring::WallTime;
 
     use super::*;
     use crate::workloads;
@@ -142,7 +146,7 @@ pub(super) mod tests {
     fn gap(events: &[FeedEvent], ids: &[Option<u32>]) -> bool {
         let values = ids.iter().map(|id| id.map(|id| Value::of(&sibling(id)))).collect();
         let decided =
-            Decided { values, is_first_new: true, is_last_final: true, releases: Vec::new() };
+            Decided { values, is_first_new: true, is_last_final: true, ..Decided::default() };
         find_gap(&Vec::from_iter(events), &decided).is_some()
     }
 
@@ -168,7 +172,10 @@ pub(super) mod tests {
     fn only_an_expiry_replaces_an_expired_value() {
         let is_right = |kind, end_ms| {
             let old = Sibling { expires: Some(HybridTime::at(WallTime(end_ms))), ..sibling(1) };
-            has_right_kind(&FeedEvent { kind, old: Some(old), ..event(None, &[]) }, false)
+            has_right_kind(
+                &FeedEvent { kind, old: Some(old), ..event(None, &[]) },
+                &Decided::default(),
+            )
         };
         assert!(is_right(EventKind::Expire, 99) && is_right(EventKind::Delete, 101));
         assert!(!is_right(EventKind::Delete, 99) && !is_right(EventKind::Expire, 101));

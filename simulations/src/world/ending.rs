@@ -167,7 +167,7 @@ impl World {
 
     /// Whether a loss has struck a table whose keys have a single replica, so that nobody can replace them.
     pub(super) fn is_lost_with_one_replica(&self, table: u32) -> bool {
-        let record = self.record.as_ref().expect("the cluster has a record");
+        let record = self.newest_record();
         let is_single = record.replica_count(VnodeIndex(0), self.tables.placement(table)) == 1;
         is_single && self.ledger.may_have_lost(table)
     }
@@ -196,7 +196,7 @@ impl World {
     /// Whether all nodes count for all their virtual nodes, and all replicas of a virtual node have
     /// the same floor.
     fn has_caught_up(&self, cluster: &SimulatedCluster) -> bool {
-        let record = self.record.as_ref().expect("the cluster has a record");
+        let record = self.newest_record();
         let processes: Vec<_> = cluster.machines.iter().map(|it| it.process.as_ref()).collect();
         let counts = |(at, process): (usize, &Option<&Process>)| {
             !self.is_member(at) || process.is_some_and(|process| !process.is_recovering())
@@ -221,14 +221,9 @@ impl World {
         let is_register = |table: u32| self.tables.plan(table).policy == ConflictPolicy::Register;
         let keys: Vec<_> =
             keys.iter().copied().filter(|key| !is_damaged || is_register(key.0)).collect();
-        let mut differing = None;
-        for _ in 0..EXCHANGES_S {
-            differing = keys.iter().find(|key| !self.has_equal_pairs(cluster, **key)).copied();
-            if differing.is_none() {
-                return;
-            }
-            self.run_for(cluster, 1_000_000);
-        }
+        let differing = self.wait_until_gone(cluster, EXCHANGES_S, |world, cluster| {
+            keys.iter().copied().find(|key| !world.has_equal_pairs(cluster, *key))
+        });
         if self.is_lost_for_good(cluster) {
             return;
         }
@@ -248,18 +243,11 @@ impl World {
     fn wait_for_trust(&mut self, cluster: &mut SimulatedCluster) -> Option<NodeId> {
         let tables: Vec<u32> =
             self.tables.in_use().filter(|table| !self.is_lost_with_one_replica(*table)).collect();
-        let mut left = None;
-        for _ in 0..EXCHANGES_S {
+        self.repair_until_gone(cluster, EXCHANGES_S, |world, cluster| {
             let keys = tables.iter().flat_map(|table| NEVER_WRITTEN.map(move |key| (*table, key)));
-            let unknown = keys.flat_map(|(table, key)| self.found(cluster, table, key));
-            left = unknown.filter(|(_, found)| *found == Found::Unreadable).map(|it| it.0).next();
-            if left.is_none() {
-                break;
-            }
-            self.remove_damage(cluster);
-            self.run_for(cluster, 1_000_000);
-        }
-        left
+            let mut unknown = keys.flat_map(|(table, key)| world.found(cluster, table, key));
+            unknown.find(|(_, found)| *found == Found::Unreadable).map(|it| it.0)
+        })
     }
 
     /// Checks the result of [`World::wait_for_trust`]. Without exchanges, nothing finds all damage.
@@ -308,7 +296,7 @@ impl World {
     }
 
     fn vnode_of(&self, table: u32, key: u32) -> VnodeIndex {
-        let record = self.record.as_ref().expect("the cluster has a record");
+        let record = self.newest_record();
         let stored = self.stored_key(table, key).expect("the cluster has a record");
         record.vnodes.vnode_of(stored.token())
     }
@@ -335,7 +323,7 @@ impl World {
         table: u32,
         key: u32,
     ) -> Vec<(NodeId, Found)> {
-        let record = self.record.as_ref().expect("the cluster has a record");
+        let record = self.newest_record();
         let placement = self.tables.placement(table);
         let stored = self.stored_key(table, key).expect("the cluster has a record");
         let vnode = record.vnodes.vnode_of(stored.token());

@@ -1,67 +1,26 @@
 //! What the world has planned for later, and the main loop.
 
-use quoit_ring::ShardCount;
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::World;
-use super::tasks::Wake;
-use super::tracking::TrackingEvent;
-use super::transactions::TransactionEvent;
 
 /// Number of events after which a run looks for a violation.
 const CHECKED_EVERY: u64 = 512;
 
-/// Something that the world does at a certain time. Numbers are indexes into the lists of the schedule.
-pub(super) enum Event {
-    /// A node starts, unless a fault still keeps it down.
-    Start {
-        node: usize,
-    },
-    /// A planned operation begins.
-    Submit(usize),
-    /// A planned change of a table begins.
-    Change(usize),
-    /// A planned command of the operator begins.
-    Command(usize),
-    /// All nodes get a burst of requests.
-    Burst,
-    /// A planned revocation begins.
-    Revoke(usize),
-    /// The operator asks for this number of shards, and may repeat that as often as given.
-    Split(ShardCount, u32),
-    /// The operator begins the next command that waits.
-    NextCommand,
-    /// The operator has waited long enough for the answer to a request.
-    Operate {
-        request: u64,
-    },
-    /// The voters that were cut off from the others are lost.
-    LoseVoters(Vec<u32>),
-    /// The operation on the table with a schema that has this index begins.
-    Items(usize),
-    /// A user of a feed or an index acts.
-    Tracking(TrackingEvent),
-    /// A client begins a transaction, or an operation beside one.
-    Transactions(TransactionEvent),
-    /// The operation on the bucket or the ordered table with this index begins.
-    Objects(usize),
-    /// The operation on volumes with this index begins.
-    Volumes(usize),
-    /// A pause of a task ends.
-    Wake(Wake),
-    FaultBegins(usize),
-    FaultEnds(usize),
-}
+/// Something that the world does at a certain time.
+pub(super) trait Event: FnOnce(&mut World, &mut SimulatedCluster) + 'static {}
+
+impl<F: FnOnce(&mut World, &mut SimulatedCluster) + 'static> Event for F {}
 
 impl World {
-    /// Plans an event. It follows the events that the cluster has already scheduled for that time.
-    pub(super) fn plan(&mut self, cluster: &mut SimulatedCluster, at_us: u64, event: Event) {
-        self.planned.insert(cluster.set_alarm(at_us), event);
+    /// Plans an event at a time of the schedule. It follows the events that the cluster has already scheduled for that time.
+    pub(super) fn plan(&mut self, cluster: &mut SimulatedCluster, at_ms: u64, event: impl Event) {
+        self.planned.insert(cluster.set_alarm(self.begun_us + at_ms * 1_000), Box::new(event));
     }
 
     /// Plans an event after a delay.
-    pub(super) fn plan_in(&mut self, cluster: &mut SimulatedCluster, delay_us: u64, event: Event) {
-        self.plan(cluster, cluster.time_us() + delay_us, event);
+    pub(super) fn plan_in(&mut self, cluster: &mut SimulatedCluster, us: u64, event: impl Event) {
+        self.planned.insert(cluster.set_alarm(cluster.time_us() + us), Box::new(event));
     }
 
     /// Handles all events until a time. Stops early after a violation.
@@ -103,28 +62,32 @@ impl World {
         self.run_while(cluster, for_us, |_, cluster| cluster.has_operations())
     }
 
-    pub(super) fn dispatch(&mut self, cluster: &mut SimulatedCluster, event: Event) {
-        match event {
-            Event::Start { node } => self.start(cluster, node),
-            Event::Submit(at) => self.submit(cluster, self.schedule.operations[at].clone()),
-            Event::Change(at) => self.change_table(cluster, at),
-            Event::Command(at) => {
-                self.order(cluster, self.schedule.membership.commands[at].command)
-            }
-            Event::Revoke(at) => self.revoke(cluster, at as u64),
-            Event::Split(count, repeats) => self.ask_for_split(cluster, count, repeats),
-            Event::Burst => self.burst(cluster),
-            Event::NextCommand => self.begin_command(cluster),
-            Event::Operate { request } => self.on_operator_waited(cluster, request),
-            Event::LoseVoters(voters) => self.lose_voters(cluster, &voters),
-            Event::Items(at) => self.begin_planned_item(cluster, at),
-            Event::Tracking(event) => self.on_tracking_event(cluster, event),
-            Event::Transactions(event) => self.on_transaction_event(cluster, event),
-            Event::Objects(at) => self.begin_object_operation(cluster, at),
-            Event::Volumes(at) => self.begin_volume_operation(cluster, at),
-            Event::Wake(wake) => self.wake(cluster, wake),
-            Event::FaultBegins(at) => self.begin_fault(cluster, at),
-            Event::FaultEnds(at) => self.end_fault(cluster, at),
+    /// Looks once a second until `left` finds nothing any more. Returns what it has found last.
+    pub(super) fn wait_until_gone<T>(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        within_s: u32,
+        left: impl Fn(&Self, &SimulatedCluster) -> Option<T>,
+    ) -> Option<T> {
+        for _ in 0..within_s {
+            left(self, cluster)?;
+            self.run_for(cluster, 1_000_000);
         }
+        left(self, cluster)
+    }
+
+    /// The same for work that a damaged block stops until its node gives the block up. Finds nothing after a violation.
+    pub(super) fn repair_until_gone<T>(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        within_s: u32,
+        left: impl Fn(&Self, &SimulatedCluster) -> Option<T>,
+    ) -> Option<T> {
+        for _ in 0..within_s {
+            left(self, cluster).filter(|_| !self.checks.is_violated())?;
+            self.remove_damage(cluster);
+            self.run_for(cluster, 1_000_000);
+        }
+        left(self, cluster)
     }
 }

@@ -231,7 +231,7 @@ impl World {
 
     /// Whether the replicas of any virtual node have a property.
     fn any_replicas(&self, table: u32, has: impl Fn(&[NodeId]) -> bool) -> bool {
-        let record = self.record.as_ref().expect("the cluster has a record before it has tables");
+        let record = self.newest_record();
         let placement = self.tables.placement(table);
         record
             .vnodes

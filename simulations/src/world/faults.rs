@@ -8,8 +8,8 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Found;
 use quoit_storage::twin::engine::TwinTables;
 
+use super::World;
 use super::history::{Copy, Standing};
-use super::{Event, World};
 use crate::plan::{Fault, Table};
 use crate::workloads;
 
@@ -24,7 +24,9 @@ impl World {
         cluster.log(|| format!("FAULT {fault:?}"));
         let lasts = fault.for_ms();
         if lasts > 0 {
-            self.plan_in(cluster, lasts * 1_000, Event::FaultEnds(at));
+            self.plan_in(cluster, lasts * 1_000, move |world, cluster| {
+                world.end_fault(cluster, at)
+            });
             self.lasting.insert(at);
         }
         self.change_blocks(cluster, &fault, true);
@@ -370,7 +372,6 @@ impl World {
     /// every node as alive.
     pub(super) fn end_all_faults(&mut self, cluster: &mut SimulatedCluster) {
         self.moments.end();
-        self.end_splits();
         for at in std::mem::take(&mut self.lasting) {
             self.lasting.insert(at);
             self.end_fault(cluster, at);

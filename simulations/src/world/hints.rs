@@ -102,20 +102,14 @@ impl World {
     /// Waits until all hints are delivered. All nodes are running, so none may remain, and the
     /// counters must account for each.
     pub(super) fn wait_for_hints(&mut self, cluster: &mut SimulatedCluster) {
-        let waits = |cluster: &SimulatedCluster| {
-            let shards = cluster.running_shards().into_iter();
-            let waits = shards.map(|at| (at.to_string(), cluster.shard(at).core.hints_waiting()));
-            waits.filter(|(_, waiting)| *waiting > 0).collect::<Vec<_>>()
-        };
-        for _ in 0..DELIVERED_S {
-            if waits(cluster).is_empty() {
-                break;
-            }
-            self.run_for(cluster, 1_000_000);
-        }
-        let left = waits(cluster);
-        self.checks.hints.expect(left.is_empty() || self.is_lost_for_good(cluster), || {
-            format!("hints wait though all nodes are up; at which and how many: {left:?}")
+        let left = self.wait_until_gone(cluster, DELIVERED_S, |_, cluster| {
+            cluster
+                .running_shards()
+                .into_iter()
+                .find(|at| cluster.shard(*at).core.hints_waiting() > 0)
+        });
+        self.checks.hints.expect(left.is_none() || self.is_lost_for_good(cluster), || {
+            format!("hints wait at {left:?}, though all nodes are up")
         });
         for at in cluster.running_shards() {
             let shard = cluster.shard(at);

@@ -13,23 +13,25 @@ mod sdks;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quoit_client::{NewKind, NewTable};
 use quoit_protocol::{
-    ChangeTables, Expiry, Get, Head, Page, Scan, ScanDescending, Seen, Sibling, TableChange, Write,
+    ChangeTables, Expiry, Get, Head, Page, Scan, ScanDescending, Seen, Sibling, Write,
 };
-use quoit_ring::{ConflictPolicy, TableId, TableOptions};
+use quoit_ring::TableId;
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::store::{Change, Mutation};
 
 use self::expiry::{Pass, Settled};
 use self::sdks::Gateway;
+use super::World;
 use super::load::CREATIONS_MAX;
 use super::requests::{ITEMS_FROM, PATIENCE_US};
-use super::{Event, World};
+use super::tables::register;
 use crate::invariants::items::Span;
 use crate::invariants::lines::Held;
 use crate::invariants::retries::{Arrival, Retries};
-use crate::plan::{Datacenters, ItemOperation, Tracked, stream};
+use crate::plan::{ItemOperation, Tracked, stream};
 use crate::workloads::items::{self, Call, Effect, Guard, Intent, ItemAction, KEYS};
 use crate::workloads::{self, SORT_KEYS};
 
@@ -64,18 +66,10 @@ impl World {
     /// Creates the table, if the schedule has one. Returns whether that has succeeded.
     pub(super) fn create_item_table(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let Some(plan) = self.schedule.extras.items.as_ref() else { return true };
-        let policy = ConflictPolicy::Register;
-        let options = TableOptions { replication: plan.replication, policy, ..Default::default() };
-        let record = self.record.as_ref().expect("the cluster has a record");
-        let numbers = (0..).map(Datacenters::name).zip(plan.numbers.iter().copied());
-        let change = TableChange::CreateWithSchema {
-            name: items::TABLE.to_owned(),
-            options,
-            datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
-            schema: Box::new(items::schema()),
-            tracking: self.initial_tracking(Tracked::Items),
-            since: record.epoch,
-        };
+        let kind = NewKind::Items { schema: Box::new(items::schema()), replication: None };
+        let table = NewTable::new(items::TABLE, kind, register(plan.replication));
+        let change =
+            self.creation_of(table.tracked(self.initial_tracking(Tracked::Items)), &plan.numbers);
         for _ in 0..CREATIONS_MAX {
             let request = Request::new(ChangeTables::new(change.clone()));
             self.ask_for_items(cluster, 0, Purpose::Nothing, request);
@@ -90,15 +84,11 @@ impl World {
 
     /// Schedules the planned operations.
     pub(super) fn plan_items(&mut self, cluster: &mut SimulatedCluster) {
-        let Some(plan) = &self.schedule.extras.items else { return };
-        let times_ms: Vec<u64> = plan.operations.iter().map(|it| it.at_ms).collect();
-        for (at, at_ms) in times_ms.into_iter().enumerate() {
-            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Items(at));
+        for it in self.schedule.item_operations().to_vec() {
+            self.plan(cluster, it.at_ms, move |world, cluster| {
+                world.begin_item_operation(cluster, it)
+            });
         }
-    }
-
-    pub(super) fn begin_planned_item(&mut self, cluster: &mut SimulatedCluster, at: usize) {
-        self.begin_item_operation(cluster, self.schedule.item_operations()[at]);
     }
 
     fn begin_item_operation(&mut self, cluster: &mut SimulatedCluster, operation: ItemOperation) {

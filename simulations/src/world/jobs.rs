@@ -2,7 +2,7 @@
 //!
 //! Invariant 65: after the faults, each job that the record asks for runs and succeeds, and those that have an end reach it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
@@ -103,20 +103,14 @@ impl World {
         if !self.jobs.are_on {
             return;
         }
-        for _ in 0..FINISHED_WITHIN_S {
-            if self.unfinished_jobs().is_empty() || self.checks.is_violated() {
-                break;
-            }
-            // A damaged block stops the listing of its replica until the node gives the block up.
-            self.remove_damage(cluster);
-            self.run_for(cluster, 1_000_000);
-        }
-        let left = self.unfinished_jobs();
+        let left = self.repair_until_gone(cluster, FINISHED_WITHIN_S, |it, _| it.unfinished_job());
         let reports = &self.jobs.reports;
-        self.checks.jobs.expect(left.is_empty(), || format!("{left:?} do not finish: {reports:?}"));
+        self.checks
+            .jobs
+            .expect(left.is_none(), || format!("{left:?} does not finish: {reports:?}"));
     }
 
-    fn unfinished_jobs(&self) -> BTreeSet<&'static str> {
+    fn unfinished_job(&self) -> Option<&'static str> {
         let record = self.newest_record();
         let is_unfinished = |&(job, table): &(&str, Option<TableId>)| {
             let name = table.and_then(|id| record.table_by_id(id)).map(|it| &it.name);
@@ -135,12 +129,15 @@ impl World {
                 _ => false,
             };
             // A loss may leave keys that no job can read.
-            let number = table.and_then(|id| self.tables.number_of(id));
-            let may_fail =
-                number.map_or(self.has_exposed_tables(), |it| self.ledger.may_have_lost(it));
+            let number = match (table, job) {
+                (Some(id), _) => self.tables.number_of(id),
+                (None, "sizes") => self.tenant.table,
+                (None, _) => self.objects.tables[super::objects::BUCKET],
+            };
+            let may_fail = number.is_some_and(|it| self.ledger.may_have_lost(it));
             !may_fail && (!has_succeeded || has_work)
         };
-        quoit_workers::wanted(record).filter(is_unfinished).map(|(job, _)| job).collect()
+        quoit_workers::wanted(record).find(is_unfinished).map(|(job, _)| job)
     }
 }
 

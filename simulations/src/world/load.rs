@@ -7,11 +7,11 @@ use quoit_ring::{ConflictPolicy, Level};
 use quoit_session::{Answer, OperationError, OperationId, Request};
 use quoit_simulated_cluster::{self as simulated, SimulatedCluster};
 
+use super::World;
 use super::history::Standing;
 use super::requests::{
     CHANGES_FROM, FINAL_FROM, PATIENCE_US, READ, RECORDS_FROM, TABLES_FROM, WRITE,
 };
-use super::{Event, World};
 use crate::plan::{self, Action, stream};
 use crate::workloads;
 
@@ -30,7 +30,7 @@ impl World {
                 self.start(cluster, node);
                 continue;
             }
-            self.plan(cluster, random.below(3_000_000), Event::Start { node });
+            self.start_in(cluster, node, random.below(3_000_000));
             for other in 0..node {
                 let more_us = random.below(400_000);
                 cluster.inject(simulated::Fault::Slow { one: node, two: other, more_us }, self);
@@ -88,30 +88,30 @@ impl World {
         self.start_programs(cluster);
         self.start_jobs(cluster);
         self.plan_split(cluster);
-        for at in 0..self.schedule.operations.len() {
-            let at_us = self.begun_us + self.schedule.operations[at].at_ms * 1_000;
-            self.plan(cluster, at_us, Event::Submit(at));
-        }
-        for at in 0..self.schedule.faults.len() {
-            let at_us = self.begun_us + self.schedule.faults[at].at_ms * 1_000;
-            self.plan(cluster, at_us, Event::FaultBegins(at));
-        }
-        for at in 0..self.schedule.changes.len() {
-            let at_us = self.begun_us + self.schedule.changes[at].at_ms * 1_000;
-            self.plan(cluster, at_us, Event::Change(at));
-        }
-        for at in 0..self.schedule.membership.commands.len() {
-            let at_us = self.begun_us + self.schedule.membership.commands[at].at_ms * 1_000;
-            self.plan(cluster, at_us, Event::Command(at));
-        }
-        for at in 0..self.schedule.extras.revocations_ms.len() {
-            let at_us = self.begun_us + self.schedule.extras.revocations_ms[at] * 1_000;
-            self.plan(cluster, at_us, Event::Revoke(at));
-        }
-        if self.schedule.extras.step_us.is_some() {
-            self.plan(cluster, self.begun_us, Event::Burst);
-        }
+        self.plan_load(cluster);
         true
+    }
+
+    fn plan_load(&mut self, cluster: &mut SimulatedCluster) {
+        let schedule = self.schedule.clone();
+        for it in schedule.operations {
+            self.plan(cluster, it.at_ms, |world, cluster| world.submit(cluster, it));
+        }
+        for (at, it) in schedule.faults.iter().enumerate() {
+            self.plan(cluster, it.at_ms, move |world, cluster| world.begin_fault(cluster, at));
+        }
+        for (at, it) in schedule.changes.iter().enumerate() {
+            self.plan(cluster, it.at_ms, move |world, cluster| world.change_table(cluster, at));
+        }
+        for it in schedule.membership.commands {
+            self.plan(cluster, it.at_ms, move |world, cluster| world.order(cluster, it.command));
+        }
+        for (number, at_ms) in (0..).zip(schedule.extras.revocations_ms) {
+            self.plan(cluster, at_ms, move |world, cluster| world.revoke(cluster, number));
+        }
+        if schedule.extras.step_us.is_some() {
+            self.plan(cluster, 0, Self::burst);
+        }
     }
 
     /// Creates a table before the load. Returns whether that has succeeded.
@@ -153,14 +153,8 @@ impl World {
     ) -> bool {
         (0..CREATIONS_MAX).any(|_| {
             let id = RECORDS_FROM + cluster.new_id();
-            self.ask(
-                cluster,
-                0,
-                id,
-                Request::new(ChangeTables::new(change.clone())),
-                None,
-                PATIENCE_US,
-            );
+            let request = Request::new(ChangeTables::new(change.clone()));
+            self.ask(cluster, 0, id, request, None, PATIENCE_US);
             self.wait_for_clients(cluster, 2 * PATIENCE_US);
             self.run_for(cluster, 1_000_000);
             is_done(self)
@@ -169,32 +163,18 @@ impl World {
 
     /// Time at which the last operation, fault, change of a table or command has begun.
     pub(crate) fn load_ends_us(&self) -> u64 {
-        let operations = self.schedule.operations.last().map_or(0, |it| it.at_ms);
-        let items = self.schedule.item_operations().last().map_or(0, |it| it.at_ms);
-        let calls = self.schedule.extras.transactions.as_ref().map_or(0, |it| it.last_ms());
-        let objects = self
-            .schedule
-            .extras
-            .objects
-            .as_ref()
-            .and_then(|it| it.operations.last())
-            .map_or(0, |it| it.at_ms);
-        let volumes = self
-            .schedule
-            .extras
-            .volumes
-            .as_ref()
-            .and_then(|it| it.operations.last())
-            .map_or(0, |it| it.at_ms);
-        let faults = self.schedule.faults.last().map_or(0, |it| it.at_ms);
-        let changes = self.schedule.changes.last().map_or(0, |it| it.at_ms);
-        let commands = self.schedule.membership.commands.last().map_or(0, |it| it.at_ms);
-        self.begun_us
-            + [items, calls, objects, volumes, faults, changes, commands]
-                .into_iter()
-                .fold(operations, u64::max)
-                * 1_000
-            + 1_000
+        let schedule = &self.schedule;
+        let lasts_ms = [
+            schedule.operations.last().map(|it| it.at_ms),
+            schedule.item_operations().last().map(|it| it.at_ms),
+            schedule.extras.transactions.as_ref().map(|it| it.last_ms()),
+            schedule.extras.objects.as_ref().and_then(|it| it.operations.last()).map(|it| it.at_ms),
+            schedule.extras.volumes.as_ref().and_then(|it| it.operations.last()).map(|it| it.at_ms),
+            schedule.faults.last().map(|it| it.at_ms),
+            schedule.changes.last().map(|it| it.at_ms),
+            schedule.membership.commands.last().map(|it| it.at_ms),
+        ];
+        self.begun_us + lasts_ms.into_iter().flatten().max().unwrap_or(0) * 1_000 + 1_000
     }
 
     /// Submits a planned operation.
@@ -371,7 +351,7 @@ impl World {
 
     /// The facts that the checker of contexts needs.
     pub(super) fn truth(&self) -> crate::invariants::contexts::Truth {
-        let record = self.record.as_ref().expect("the cluster has a record before the load");
+        let record = self.newest_record();
         crate::invariants::contexts::Truth {
             cluster: record.cluster,
             ring_key: record.ring_key,

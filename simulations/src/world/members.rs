@@ -16,9 +16,9 @@ use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
 
+use super::World;
 use super::history::{History, Standing};
 use super::layout::{self, member};
-use super::{Event, World};
 
 /// Maximum time until a new host notices that it is a member.
 const NOTICED_US: u64 = 1_500_000;
@@ -78,7 +78,7 @@ impl World {
         }
         let is_saved = lacking.iter().all(|file| file.save(document).is_ok());
         if !is_saved {
-            self.plan_in(cluster, RETRY_US, Event::Start { node });
+            self.start_in(cluster, node, RETRY_US);
         }
         is_saved
     }
@@ -97,7 +97,7 @@ impl World {
             if history.standing == Standing::Outside && record.member(node_id(at)).is_some() {
                 history.standing = Standing::Inside;
                 let delay_us = self.operator.delay_us(NOTICED_US);
-                self.plan_in(cluster, delay_us, Event::Start { node: at });
+                self.start_in(cluster, at, delay_us);
             }
         }
     }

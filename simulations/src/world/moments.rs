@@ -7,9 +7,9 @@ use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
 use quoit_simulated_cluster::{At, SimulatedCluster, ids_of, index_of, node_id};
 
+use super::World;
 use super::history::Standing;
 use super::learners::Joint;
-use super::{Event, World};
 use crate::features::Feature;
 use crate::plan::{Fault, Moment, Role};
 
@@ -210,7 +210,7 @@ impl World {
     pub(super) fn begin_extra_fault(&mut self, cluster: &mut SimulatedCluster, fault: Fault) {
         let at = self.schedule.faults.len() + self.moments.faults.len();
         self.moments.faults.push(fault);
-        self.plan_in(cluster, 0, Event::FaultBegins(at));
+        self.plan_in(cluster, 0, move |world, cluster| world.begin_fault(cluster, at));
     }
 
     pub(super) fn are_faults_over(&self) -> bool {

@@ -141,13 +141,7 @@ impl World {
 
     fn wait_for_deletions(&mut self, cluster: &mut SimulatedCluster) {
         let within_s = self.schedule.membership.leftover_ms / 1_000 + DELETED_S;
-        for _ in 0..within_s {
-            if self.leftover(cluster).is_none() {
-                break;
-            }
-            self.run_for(cluster, 1_000_000);
-        }
-        let left = self.leftover(cluster);
+        let left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
         self.checks.moves.expect(left.is_none(), || {
             format!("a node keeps keys of a virtual node that it does not own: {left:?}")
         });

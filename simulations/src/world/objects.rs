@@ -21,24 +21,23 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quoit_client::{NewKind, NewTable};
 use quoit_objects::{Chore, Counts, Directory, Tuning, ViewCache, Worker};
-use quoit_protocol::{ChangeTables, TableChange};
-use quoit_ring::{ClusterRecord, ConflictPolicy, TableOptions};
-use quoit_session::Request;
+use quoit_ring::ClusterRecord;
 use quoit_simulated_cluster::SimulatedCluster;
 
+pub(super) use self::ending::keys_of;
 use self::user::{Observations, User};
-use super::load::CREATIONS_MAX;
-use super::requests::{PATIENCE_US, RECORDS_FROM};
-use super::{Event, World};
+use super::World;
+use super::tables::register;
 use crate::plan::objects::CHUNK_BYTES;
-use crate::plan::{Datacenters, Delays, ObjectAction, ObjectOperation, Objects};
+use crate::plan::{Delays, ObjectAction, ObjectOperation, Objects};
 use crate::plan::{PASS_MS, Schedule};
 use crate::world::tasks::Role;
 
 /// The names of the bucket and of the ordered table. Their positions are used wherever something exists for both.
 pub(super) const NAMES: [&str; 2] = ["bucket", "ordered"];
-const BUCKET: usize = 0;
+pub(super) const BUCKET: usize = 0;
 const ORDERED: usize = 1;
 
 /// The state of the clients and workers of both tables.
@@ -58,38 +57,21 @@ impl World {
     /// Creates both tables before the load. Returns whether that has succeeded.
     pub(super) fn create_object_tables(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let Some(plan) = self.schedule.extras.objects.clone() else { return true };
-        for _ in 0..CREATIONS_MAX {
-            let Some(at) = self.objects.tables.iter().position(Option::is_none) else {
-                return true;
-            };
-            let record = self.record.as_ref().expect("the cluster has a record");
-            let numbers = (0..).map(Datacenters::name).zip(plan.numbers.iter().copied());
-            let change = TableChange::CreateOrdered {
-                name: NAMES[at].to_owned(),
-                options: TableOptions {
-                    replication: plan.replication,
-                    policy: ConflictPolicy::Register,
-                    ..Default::default()
-                },
-                datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
-                tracking: Vec::new(),
-                grace_ms: (at == BUCKET).then_some(plan.grace_ms),
-                code: plan.code.filter(|_| at == BUCKET),
-                since: record.epoch,
-            };
-            let id = RECORDS_FROM + cluster.new_id();
-            self.ask(cluster, 0, id, Request::new(ChangeTables::new(change)), None, PATIENCE_US);
-            self.wait_for_clients(cluster, 2 * PATIENCE_US);
-            self.run_for(cluster, 1_000_000);
-        }
-        false
+        let bucket = NewKind::Bucket { grace_ms: plan.grace_ms, code: plan.code };
+        [(BUCKET, bucket), (ORDERED, NewKind::Ordered)].into_iter().all(|(at, kind)| {
+            let table = NewTable::new(NAMES[at], kind, register(plan.replication));
+            let change = self.creation_of(table, &plan.numbers);
+            self.change_until(cluster, &change, |world| world.objects.tables[at].is_some())
+        })
     }
 
     /// Schedules the planned operations, and starts the workers.
     pub(super) fn plan_objects(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.objects.clone() else { return };
         for (at, operation) in plan.operations.iter().enumerate() {
-            self.plan(cluster, self.begun_us + operation.at_ms * 1_000, Event::Objects(at));
+            self.plan(cluster, operation.at_ms, move |world, cluster| {
+                world.begin_object_operation(cluster, at)
+            });
         }
         self.plan_snapshots(cluster, "objects", &plan.snapshots_ms);
         self.start_coders(cluster);

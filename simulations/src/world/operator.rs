@@ -13,7 +13,6 @@ use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 use quoit_simulated_cluster::{SimulatedCluster, index_of, node_id};
 
 use super::World;
-use super::events::Event;
 use super::exposure::Loss;
 use super::history::Standing;
 use super::layout::member;
@@ -234,14 +233,21 @@ impl World {
     ) {
         self.operator.request += 1;
         let request = self.operator.request;
-        self.plan_in(cluster, PATIENCE_US, Event::Operate { request });
+        self.let_operator_wait(cluster, PATIENCE_US);
         cluster.ask_node(node, (OPERATOR, request), message, self.operator.delay_us(SENT_US));
     }
 
     /// Lets the command under way wait, like one whose request has failed.
     pub(super) fn try_again_later(&mut self, cluster: &mut SimulatedCluster) {
         self.operator.request += 1;
-        self.plan_in(cluster, RETRY_US, Event::Operate { request: self.operator.request });
+        self.let_operator_wait(cluster, RETRY_US);
+    }
+
+    fn let_operator_wait(&mut self, cluster: &mut SimulatedCluster, for_us: u64) {
+        let request = self.operator.request;
+        self.plan_in(cluster, for_us, move |world, cluster| {
+            world.on_operator_waited(cluster, request)
+        });
     }
 
     /// Repeats a request that has failed or has got no answer in time, unless another request has
@@ -309,7 +315,7 @@ impl World {
                 if failure.code == FailureCode::Invalid && !may_succeed_later && !is_patient {
                     self.end_command(cluster);
                 } else {
-                    self.plan_in(cluster, RETRY_US, Event::Operate { request });
+                    self.let_operator_wait(cluster, RETRY_US);
                 }
             }
             other => panic!("{command:?} is answered by {other:?}"),
@@ -336,8 +342,7 @@ impl World {
                 if newest.is_some_and(|layout| !layout.staged.is_empty()) {
                     // This node has not heard of the staged changes yet. `quoit apply` asks all
                     // nodes, and plans with the newest record.
-                    let request = self.operator.request;
-                    self.plan_in(cluster, RETRY_US, Event::Operate { request });
+                    self.let_operator_wait(cluster, RETRY_US);
                 } else {
                     self.end_command(cluster);
                 }
@@ -370,7 +375,7 @@ impl World {
         self.operator.request += 1;
         self.operator.is_removing = false;
         if !self.operator.is_idle() {
-            self.plan_in(cluster, 0, Event::NextCommand);
+            self.plan_in(cluster, 0, Self::begin_command);
         }
     }
 }

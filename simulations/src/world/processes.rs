@@ -4,7 +4,6 @@ use quoit_ring::TableId;
 use quoit_simulated_cluster::{self as simulated, At, Ending, SimulatedCluster};
 use quoit_storage::layout::token_of;
 
-use super::events::Event;
 use super::exposure::Loss;
 use super::history::Standing;
 use super::{World, recovery};
@@ -26,10 +25,14 @@ impl World {
         if let Err(error) = cluster.start(node, self.genesis_of(node), self) {
             cluster.log(|| format!("n{} does not start: {error}", node + 1));
             self.tally.failed_starts += 1;
-            self.plan_in(cluster, START_AGAIN_US, Event::Start { node });
+            self.start_in(cluster, node, START_AGAIN_US);
         } else {
             self.start_supervisor(cluster, node);
         }
+    }
+
+    pub(super) fn start_in(&mut self, cluster: &mut SimulatedCluster, node: usize, delay_us: u64) {
+        self.plan_in(cluster, delay_us, move |world, cluster| world.start(cluster, node));
     }
 
     /// Forgets what the world knew of a node's earlier process.

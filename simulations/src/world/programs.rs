@@ -19,9 +19,9 @@ use quoit_simulated_cluster::SimulatedCluster;
 use tokio::sync::watch;
 
 use super::World;
+use super::tables::register;
 use super::tasks::{Link, Role};
 use crate::invariants::{Checks, Verdict};
-use crate::plan::Datacenters;
 
 /// The name of the bucket with lifecycle rules.
 pub(super) const LOGS: &str = "logs";
@@ -63,11 +63,8 @@ impl World {
     /// The tables of the run's programs. They have the replicas of its bucket, or of its table of items.
     pub(super) fn program_tables(&self) -> Vec<NewTable> {
         let extras = &self.schedule.extras;
-        let present = self.record.as_ref().map(|record| record.datacenters()).unwrap_or_default();
         let define = |table: fn(TableOptions) -> NewTable, replication, numbers: &[u8]| {
-            let numbers = (0..).map(Datacenters::name).zip(numbers.iter().copied());
-            table(TableOptions { replication, ..TableOptions::default() })
-                .in_datacenters(Vec::from_iter(numbers.filter(|it| present.contains(&&*it.0))))
+            self.placed(table(register(replication)), numbers)
         };
         let of_objects = extras
             .objects
@@ -148,14 +145,10 @@ impl World {
     pub(super) fn end_programs(&mut self, cluster: &mut SimulatedCluster) {
         self.programs.has_recovered.send_replace(true);
         self.poll_woken(cluster);
-        for _ in 0..ENDS_S {
-            if !self.tasks.has(|role| matches!(role, Role::Program)) || self.checks.is_violated() {
-                return;
-            }
-            self.remove_damage(cluster);
-            self.run_for(cluster, 1_000_000);
-        }
-        self.checks.progress.expect(false, || "a program does not end".to_owned());
+        let left = self.repair_until_gone(cluster, ENDS_S, |world, _| {
+            world.tasks.has(|role| matches!(role, Role::Program)).then_some(())
+        });
+        self.checks.progress.expect(left.is_none(), || "a program does not end".to_owned());
     }
 
     /// Whether no loss has harmed a table, and no recovery may have taken back a change of its rules.

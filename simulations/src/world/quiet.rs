@@ -182,16 +182,7 @@ impl World {
         let vnode = record.vnodes.vnode_of(record.token(&key.partition));
         let time = HybridTime::at(cluster.machines[0].now(cluster.time_us()).wall).plus_ms(lead_ms);
         let configuration = record.configuration(vnode);
-        let head = Head {
-            table: id,
-            vnode,
-            configuration,
-            time,
-            deadline_ms: 1_000,
-            level: None,
-            trace: None,
-            is_exempt: false,
-        };
+        let head = Head { vnode, configuration, time, deadline_ms: 1_000, ..Head::of(id) };
         ask_all_nodes(cluster, &Get { head, key, at_least: Seen::default() }.into());
         self.run_for(cluster, IDLE_US);
     }

@@ -4,17 +4,16 @@
 //! versions of the cluster record that nobody else knows. One of them comes back later, with such a
 //! version on its disk.
 
-use std::collections::BTreeSet;
-
 use quoit_protocol::AcceptLoss;
-use quoit_protocol::members::{AskMembers, Members, MembersChange};
-use quoit_ring::layout::{recover, recover_accepted};
+use quoit_protocol::members::{
+    AskMembers, Members, MembersChange, latest_record, recovered_record,
+};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_simulated_cluster::{At, SimulatedCluster, index_of, node_id};
 
+use super::World;
 use super::history::Standing;
 use super::operator::ask_all_nodes;
-use super::{Event, World};
 use crate::plan::Fault;
 
 /// How long the last of the cut-off voters is away. It comes back; the others are lost.
@@ -37,8 +36,10 @@ impl World {
         let Some(record) = &self.record else { return };
         let majority = record.voters.iter().take(record.voters.len() / 2 + 1);
         let side: Vec<u32> = majority.map(|voter| index_of(*voter) as u32).collect();
-        let lost_us = cluster.time_us() + for_ms * 1_000;
-        self.plan(cluster, lost_us, Event::LoseVoters(side.clone()));
+        let voters = side.clone();
+        self.plan_in(cluster, for_ms * 1_000, move |world, cluster| {
+            world.lose_voters(cluster, &voters)
+        });
         self.begin_extra_fault(cluster, Fault::Split { side, for_ms });
     }
 
@@ -130,7 +131,7 @@ impl World {
                 }
                 let answers = std::mem::take(answers);
                 let left = answers.iter().map(|members| index_of(members.node)).collect();
-                let Some(record) = recovered(&answers) else { return self.end_command(cluster) };
+                let Some(record) = recovered(answers) else { return self.end_command(cluster) };
                 self.operator.recovery = Some(Recovery::Telling { left, record });
                 self.ask_next_member(cluster);
             }
@@ -192,27 +193,10 @@ pub(super) fn count(record: &ClusterRecord) -> usize {
 }
 
 /// The record that `quoit recover` makes from the answers of all members that are left.
-fn recovered(answers: &[Members]) -> Option<Box<ClusterRecord>> {
-    let in_force = answers.iter().filter_map(|members| Some((members.record.as_ref()?, None)));
-    let accepted = answers.iter().filter_map(|members| {
-        let accepted = members.accepted.as_ref()?;
-        Some((&accepted.record, Some(accepted.ballot)))
-    });
-    // Of two records of one version, one that is in force was decided.
-    let (latest, ballot) = in_force
-        .chain(accepted)
-        .max_by_key(|(record, ballot)| (record.epoch, ballot.is_none(), *ballot))?;
-    let left: BTreeSet<NodeId> = answers.iter().map(|members| members.node).collect();
+fn recovered(answers: Vec<Members>) -> Option<Box<ClusterRecord>> {
+    let answers = answers.into_iter().map(|members| (members.node, members)).collect();
+    let latest = latest_record(&answers)?;
     let members = latest.members.iter().map(|member| member.id);
-    let lost: Vec<NodeId> = members.filter(|node| !left.contains(node)).collect();
-    let incarnations = answers.iter().map(|members| {
-        let named = latest.incarnation(members.node);
-        (members.node, members.votes_as.unwrap_or(named))
-    });
-    let incarnations: Vec<(NodeId, u64)> = incarnations.collect();
-    let record = match ballot {
-        None => recover(latest, &lost, &incarnations),
-        Some(_) => recover_accepted(latest, &lost, &incarnations),
-    };
-    record.ok().map(Box::new)
+    let lost = Vec::from_iter(members.filter(|node| !answers.contains_key(node)));
+    recovered_record(latest, &lost, &answers).ok().map(Box::new)
 }

@@ -7,7 +7,6 @@ use quoit_simulated_cluster::{At, Shard, SimulatedCluster};
 use quoit_storage::digest::leaves_of;
 
 use super::World;
-use super::events::Event;
 use super::history::Standing;
 use crate::plan::stream;
 
@@ -43,7 +42,9 @@ impl World {
     /// Plans the split during the load.
     pub(super) fn plan_split(&mut self, cluster: &mut SimulatedCluster) {
         if let Some((at_ms, count)) = self.schedule.extras.shards.and_then(|it| it.split) {
-            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Split(count, REQUESTS_MAX));
+            self.plan(cluster, at_ms, move |world, cluster| {
+                world.ask_for_split(cluster, count, REQUESTS_MAX)
+            });
         }
     }
 
@@ -54,7 +55,8 @@ impl World {
         count: ShardCount,
         repeats: u32,
     ) {
-        if self.record.as_ref().is_some_and(|record| record.shard_count() >= count) {
+        // A split starts all nodes again, which the final phase must not meet.
+        if self.are_faults_over() || self.newest_record().shard_count() >= count {
             return;
         }
         let (running, request) = (cluster.running_nodes(), cluster.new_id());
@@ -65,34 +67,21 @@ impl World {
             cluster.notify(node, cluster.request_event((SPLITTER, request), message));
         }
         if repeats > 0 {
-            self.plan_in(cluster, u64::from(REQUEST_MS) * 1_000, Event::Split(count, repeats - 1));
-        }
-    }
-
-    /// No split begins after the faults have ended.
-    pub(super) fn end_splits(&mut self) {
-        for event in self.planned.values_mut() {
-            if let Event::Split(count, _) = event {
-                *count = ShardCount::ONE;
-            }
+            self.plan_in(cluster, u64::from(REQUEST_MS) * 1_000, move |world, cluster| {
+                world.ask_for_split(cluster, count, repeats - 1)
+            });
         }
     }
 
     /// Checks that all members have the same number of shards, and that none of these keeps keys of another one.
     pub(super) fn check_shards(&mut self, cluster: &mut SimulatedCluster) {
-        for _ in 0..CLEANED_S {
-            if self.foreign_keys(cluster).is_none() {
-                break;
-            }
-            self.run_for(cluster, 1_000_000);
-        }
-        let left = self.foreign_keys(cluster);
+        let left = self.wait_until_gone(cluster, CLEANED_S, Self::foreign_keys);
         self.checks
             .shards
             .expect(left.is_none(), || format!("keys of another shard stay: {left:?}"));
         let members = (0..self.histories.len()).filter(|node| self.is_member(*node));
         let counts: Vec<ShardCount> = members.map(|node| cluster.machines[node].count()).collect();
-        let wanted = self.record.as_ref().expect("the cluster has a record").shard_count();
+        let wanted = self.newest_record().shard_count();
         self.checks
             .shards
             .expect(counts.iter().all(|it| *it == counts[0] && *it >= wanted), || {

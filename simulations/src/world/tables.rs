@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quoit_client::{NewKind, NewTable};
 use quoit_core::record::RecordState;
 use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{
@@ -160,6 +161,11 @@ pub(super) fn name(position: usize) -> String {
     format!("t{position}")
 }
 
+/// The options of a `register` table.
+pub(super) fn register(replication: u8) -> TableOptions {
+    TableOptions { replication, policy: ConflictPolicy::Register, ..TableOptions::default() }
+}
+
 impl World {
     /// The request that creates a table.
     pub(super) fn creation(&self, position: usize) -> Request {
@@ -180,19 +186,22 @@ impl World {
             ttl_ms: table.ttl_ms,
             sloppy: table.sloppy,
         };
-        let (name, tracking) =
-            (name(position), self.initial_tracking(Tracked::Table(position as u32)));
+        let tracking = self.initial_tracking(Tracked::Table(position as u32));
+        let table = NewTable::new(&name(position), NewKind::Plain, options).tracked(tracking);
         let numbers =
             datacenters.and_then(|it| it.numbers.get(position)).map_or(&[][..], Vec::as_slice);
-        // The request must name exactly the datacenters that the cluster has at this moment.
-        let present = self.record.as_ref().map(|record| record.datacenters()).unwrap_or_default();
+        Request::new(ChangeTables::new(self.creation_of(table, numbers)))
+    }
+
+    pub(super) fn creation_of(&self, table: NewTable, numbers: &[u8]) -> TableChange {
+        self.placed(table, numbers).into_change(self.newest_record().epoch)
+    }
+
+    /// Gives a table its planned numbers of replicas. A request must name exactly the datacenters that the cluster has at this moment.
+    pub(super) fn placed(&self, table: NewTable, numbers: &[u8]) -> NewTable {
+        let present = self.newest_record().datacenters();
         let named = (0..).map(Datacenters::name).zip(numbers.iter().copied());
-        let datacenters = named.filter(|(name, _)| present.contains(&name.as_str())).collect();
-        Request::new(ChangeTables::new(match (tracking.is_empty(), numbers.is_empty()) {
-            (false, _) => TableChange::CreateTracked { name, options, datacenters, tracking },
-            (true, false) => TableChange::CreatePlaced { name, options, datacenters },
-            (true, true) => TableChange::Create { name, options },
-        }))
+        table.in_datacenters(Vec::from_iter(named.filter(|it| present.contains(&&*it.0))))
     }
 
     /// Gives numbers to the new tables of the newest record, whether a client has heard of them or not.
@@ -217,87 +226,48 @@ impl World {
             self.tally.features.extend(features.iter().filter(|it| it.1).map(|it| it.0));
             let levels =
                 self.schedule.datacenters.as_ref().and_then(|it| it.levels.get(position).copied());
-            self.ledger.on_table(plan.clone());
-            self.tables.made.push(Made {
-                plan,
-                id: table.id,
-                placement: table.placement(),
-                levels,
-                is_rescaled: self
-                    .schedule
-                    .membership
-                    .rescales(PlannedTable::Table(position as u32)),
-            });
-            self.expose_to_earlier_losses(cluster, self.tables.len() as u32 - 1);
+            self.note_table(cluster, &name(position), plan, levels);
         }
-        if let Some(plan) =
-            self.schedule.extras.items.as_ref().filter(|_| self.items.table.is_none())
-        {
-            let is_rescaled = self.schedule.membership.rescales(PlannedTable::Items);
-            self.items.table =
-                self.note_further_table(cluster, (items::TABLE, plan.replication), is_rescaled);
-        }
-        if let Some(plan) =
-            self.schedule.extras.volumes.as_ref().filter(|_| self.volumes.table.is_none())
-        {
-            let is_rescaled = self.schedule.membership.rescales(PlannedTable::Volumes);
-            self.volumes.table =
-                self.note_further_table(cluster, (volumes::TABLE, plan.replicas.0), is_rescaled);
-        }
-        if self.schedule.extras.tenant_rate.is_some() && self.tenant.table.is_none() {
-            self.tenant.table =
-                self.note_further_table(cluster, (tenant::TABLE, self.tenant_replication()), false);
-        }
-        for table in self.program_tables() {
-            if !self.programs.tables.contains_key(&table.name) {
-                let TableOptions { replication, .. } = table.options;
-                let number = self.note_further_table(cluster, (&table.name, replication), false);
-                self.programs.tables.extend(number.map(|number| (table.name, number)));
-            }
+        self.items.table = self.note_further_table(cluster, items::TABLE).or(self.items.table);
+        self.volumes.table =
+            self.note_further_table(cluster, volumes::TABLE).or(self.volumes.table);
+        self.tenant.table = self.note_further_table(cluster, tenant::TABLE).or(self.tenant.table);
+        for NewTable { name, .. } in self.program_tables() {
+            let number = self.note_further_table(cluster, &name);
+            self.programs.tables.extend(number.map(|number| (name, number)));
         }
         for (at, name) in objects::NAMES.into_iter().enumerate() {
-            if let Some(plan) =
-                self.schedule.extras.objects.as_ref().filter(|_| self.objects.tables[at].is_none())
-            {
-                let is_rescaled =
-                    at == 0 && self.schedule.membership.rescales(PlannedTable::Bucket);
-                self.objects.tables[at] =
-                    self.note_further_table(cluster, (name, plan.replication), is_rescaled);
-            }
+            self.objects.tables[at] =
+                self.note_further_table(cluster, name).or(self.objects.tables[at]);
         }
     }
 
-    /// Gives a number to a `register` table with this name and N, if it exists. It has no position in the schedule, so the other clients
-    /// leave it alone.
-    fn note_further_table(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        (name, replication): (&str, u8),
-        is_rescaled: bool,
-    ) -> Option<u32> {
-        let table = self.record.as_ref()?.table(name)?;
-        let (policy, majority) = (ConflictPolicy::Register, replication / 2 + 1);
-        let plan = Table {
-            policy,
-            replication,
-            read: majority,
-            write: majority,
-            ttl_ms: None,
-            sloppy: false,
-        };
+    /// Notes a `register` table beside the planned ones, if it is new. Returns its number.
+    fn note_further_table(&mut self, cluster: &mut SimulatedCluster, name: &str) -> Option<u32> {
+        let table =
+            self.newest_record().table(name).filter(|it| self.tables.number_of(it.id).is_none())?;
+        let plan = Table::majorities(ConflictPolicy::Register, table.replicas_max());
         let quorum = Levels { read: Level::Quorum, write: Level::Quorum };
         let levels = self.schedule.datacenters.as_ref().map(|_| quorum);
+        Some(self.note_table(cluster, name, plan, levels))
+    }
+
+    fn note_table(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        name: &str,
+        plan: Table,
+        levels: Option<Levels>,
+    ) -> u32 {
+        let table = self.newest_record().table(name).expect("the caller has found it");
+        let planned = self.schedule.all_tables().into_iter().find(|it| it.name() == name);
+        let is_rescaled = planned.is_some_and(|it| self.schedule.membership.rescales(it));
+        let made = Made { plan, id: table.id, placement: table.placement(), levels, is_rescaled };
         let number = self.tables.len() as u32;
-        self.ledger.on_table(plan.clone());
-        self.tables.made.push(Made {
-            plan,
-            id: table.id,
-            placement: table.placement(),
-            levels,
-            is_rescaled,
-        });
+        self.ledger.on_table(made.plan.clone());
+        self.tables.made.push(made);
         self.expose_to_earlier_losses(cluster, number);
-        Some(number)
+        number
     }
 
     /// Lets the clients use a table, after it was created or found. Returns whether it is new to them.

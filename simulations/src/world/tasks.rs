@@ -17,7 +17,6 @@ pub(super) use self::link::Link;
 use self::link::{Reply, Wish, lock};
 pub(super) use self::roles::Role;
 use super::World;
-use super::events::Event;
 use super::requests::TASKS_FROM;
 use crate::plan::objects::Delays;
 
@@ -46,9 +45,6 @@ struct Asked {
     message: ClientRequest,
     reply: Reply,
 }
-
-/// The end of a task's pause.
-pub(super) struct Wake(Arc<Link>, Wish);
 
 impl Tasks {
     /// Whether any task runs that ends by itself.
@@ -100,7 +96,7 @@ impl World {
         let links = self.tasks.running.values().map(|task| task.link.clone());
         for link in Vec::from_iter(links.filter(|link| is_it(&link.role))) {
             self.tasks.running.remove(&link.task);
-            self.plan_in(cluster, 0, Event::Wake(Wake(link, Wish::Resume)));
+            self.wake_in(cluster, 0, link, Wish::Resume);
         }
     }
 
@@ -113,17 +109,17 @@ impl World {
         self.poll_woken(cluster);
     }
 
-    pub(super) fn wake(&mut self, cluster: &mut SimulatedCluster, Wake(link, wish): Wake) {
+    fn wake_in(&mut self, cluster: &mut SimulatedCluster, us: u64, link: Arc<Link>, wish: Wish) {
+        self.plan_in(cluster, us, |world, cluster| world.wake(cluster, link, wish));
+    }
+
+    fn wake(&mut self, cluster: &mut SimulatedCluster, link: Arc<Link>, wish: Wish) {
         match wish {
             Wish::Send(_, reply) if reply.is_given_up() => {}
             Wish::Send(mut operation, reply) => {
                 let pause_us = self.before_request(cluster, &link, &mut operation.request);
                 if pause_us > 0 {
-                    return self.plan_in(
-                        cluster,
-                        pause_us,
-                        Event::Wake(Wake(link, Wish::Send(operation, reply))),
-                    );
+                    return self.wake_in(cluster, pause_us, link, Wish::Send(operation, reply));
                 }
                 let id = TASKS_FROM + cluster.new_id();
                 let message = operation.request.message().clone();
@@ -168,11 +164,7 @@ impl World {
             return;
         }
         if matches!(link.role, Role::Jobs(node) if cluster.is_paused(node)) {
-            return self.plan_in(
-                cluster,
-                RESUMES_US,
-                Event::Wake(Wake(link.clone(), Wish::Resume)),
-            );
+            return self.wake_in(cluster, RESUMES_US, link.clone(), Wish::Resume);
         }
         if let Some(Task { futures, .. }) = running.get_mut(&link.task) {
             link.follow(cluster);
@@ -197,12 +189,10 @@ impl World {
             asked.iter().filter(|(_, it)| it.link.task == link.task && it.reply.is_given_up());
         let given_up = Vec::from_iter(given_up.map(|(id, _)| OperationId(*id)));
         for (delay_us, wish) in link.take_wishes() {
-            let is_at_once = delay_us == 0 && !matches!(wish, Wish::Sleep(_));
-            let wake = Wake(link.clone(), wish);
-            if is_at_once {
-                self.wake(cluster, wake)
+            if delay_us == 0 && !matches!(wish, Wish::Sleep(_)) {
+                self.wake(cluster, link.clone(), wish);
             } else {
-                self.plan_in(cluster, delay_us, Event::Wake(wake))
+                self.wake_in(cluster, delay_us, link.clone(), wish);
             }
         }
         given_up.into_iter().for_each(|id| cluster.give_up(link.client, id, self));

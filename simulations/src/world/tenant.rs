@@ -15,7 +15,7 @@ use quoit_protocol::ClientRequest;
 use quoit_protocol::TableChange;
 use quoit_protocol::change::KeyCondition;
 use quoit_protocol::quota::Exceeded;
-use quoit_ring::{ConflictPolicy, Epoch, QuotaChange, TableId, TableOptions};
+use quoit_ring::{Epoch, QuotaChange, TableId};
 use quoit_session::{Answer, OperationError, Service};
 use quoit_simulated_cluster::SimulatedCluster;
 
@@ -57,16 +57,9 @@ impl World {
     /// Creates the table with its quota before the load. Returns whether that has succeeded.
     pub(super) fn create_tenant(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let Some(rate) = self.schedule.extras.tenant_rate else { return true };
-        let options = TableOptions {
-            replication: self.tenant_replication(),
-            policy: ConflictPolicy::Register,
-            ..Default::default()
-        };
-        self.change_until(
-            cluster,
-            &TableChange::Create { name: TABLE.to_owned(), options },
-            |world| world.tenant.table.is_some(),
-        );
+        let options = super::tables::register(self.tenant_replication());
+        let change = TableChange::Create { name: TABLE.to_owned(), options };
+        self.change_until(cluster, &change, |world| world.tenant.table.is_some());
         let limits = vec![QuotaChange::Rate(NonZeroU64::new(rate))];
         let is_set =
             |world: &Self| world.newest_record().table(TABLE).is_some_and(|it| it.quota.is_set());

@@ -16,13 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_core::lane::LaneId;
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, LaneCount, Phase, TrackingChange};
-use quoit_ring::{ClusterRecord, Epoch, Table, TableId};
+use quoit_ring::{ClusterRecord, Epoch, Table, TableId, WallTime};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::layout::StoredKey;
 
 pub(super) use self::rounds::{is_majority, stored_key};
 use super::tasks::Role;
-use super::{Event, World, tables};
+use super::{World, tables};
 
 use crate::features::Feature;
 use crate::plan::{Switch, Tracked, Tracking};
@@ -36,6 +36,8 @@ pub(super) struct TrackingUsers {
     feeds: BTreeMap<(TableId, FeedId), ObservedFeed>,
     /// The tables that are tracked, each with the epoch since which it is.
     tracked_since: BTreeMap<TableId, Epoch>,
+    /// When the expiry attributes of the table of items have ended.
+    rules_ended: BTreeSet<WallTime>,
     /// The numbers of the tables whose hidden tables a loss may have harmed.
     pub(super) exposed: BTreeSet<u32>,
     /// Whether the faults have ended. Watchers stop then.
@@ -56,16 +58,6 @@ struct ObservedFeed {
     has_filled: bool,
 }
 
-/// What is planned for the users of feeds and indexes.
-pub(in crate::world) enum TrackingEvent {
-    /// The planned change with this index begins.
-    Switch(usize),
-    /// The planned query with this index begins.
-    Query(usize),
-    /// The watcher with this index begins.
-    Watch(usize),
-}
-
 impl World {
     /// The feed and the indexes with which a table is created.
     pub(super) fn initial_tracking(&self, table: Tracked) -> Vec<TrackingChange> {
@@ -77,40 +69,35 @@ impl World {
     /// Schedules the planned changes, queries and watchers.
     pub(super) fn plan_tracking(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.tracking.clone() else { return };
-        let changes =
-            plan.changes.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Switch(at)));
-        let queries =
-            plan.queries.iter().enumerate().map(|(at, it)| (it.at_ms, TrackingEvent::Query(at)));
-        let watchers = (0..plan.watchers.len()).map(|at| (0, TrackingEvent::Watch(at)));
-        for (at_ms, event) in changes.chain(queries).chain(watchers) {
-            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Tracking(event));
-        }
+        let mut begin_at = |at_ms, at, begin: fn(&mut Self, &mut SimulatedCluster, usize)| {
+            self.plan(cluster, at_ms, move |world, cluster| {
+                if !world.tracking.is_calm {
+                    begin(world, cluster, at);
+                }
+            });
+        };
+        (0..).zip(plan.changes).for_each(|(at, it)| begin_at(it.at_ms, at, Self::begin_switch));
+        (0..)
+            .zip(plan.queries)
+            .for_each(|(at, it)| begin_at(it.at_ms, at, Self::begin_planned_query));
+        (0..plan.watchers.len()).for_each(|at| begin_at(0, at, Self::begin_watcher));
     }
 
-    pub(super) fn on_tracking_event(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        event: TrackingEvent,
-    ) {
-        match event {
-            _ if self.tracking.is_calm => {}
-            TrackingEvent::Switch(at) => {
-                let planned = self.tracking_plan().changes[at];
-                cluster.log(|| format!("TRACKING {planned:?}"));
-                let change = self.change_of(planned.table, planned.switch);
-                self.run_task(cluster, at, Role::User, async move |link| {
-                    let _ = link.library().change_tracking(&name(planned.table), [change]).await;
-                });
-            }
-            TrackingEvent::Query(at) => self.begin_planned_query(cluster, at),
-            TrackingEvent::Watch(at) => self.begin_watcher(cluster, at),
-        }
+    fn begin_switch(&mut self, cluster: &mut SimulatedCluster, at: usize) {
+        let planned = self.tracking_plan().changes[at];
+        cluster.log(|| format!("TRACKING {planned:?}"));
+        let change = self.change_of(planned.table, planned.switch);
+        self.run_task(cluster, at, Role::User, async move |link| {
+            let _ = link.library().change_tracking(&name(planned.table), [change]).await;
+        });
     }
 
     /// Follows the feeds and indexes of a record that is newer than all before it.
     pub(super) fn note_tracking(&mut self, now_us: u64) {
         let (Some(record), users) = (self.record.as_deref(), &mut self.tracking) else { return };
         users.tracked_since.retain(|id, _| record.table_by_id(*id).is_some_and(Table::is_tracked));
+        let schema = record.table(items::TABLE).and_then(|it| it.schema.as_ref());
+        users.rules_ended.extend(schema.and_then(|it| it.doubts_expiries_after()));
         for table in record.visible_tables() {
             let Some(tracking) = &table.tracking else { continue };
             if table.is_tracked() {

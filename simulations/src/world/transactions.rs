@@ -24,10 +24,10 @@ use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::Dot;
 
-use self::snapshots::{PartTask, Snapshots};
+use self::snapshots::Snapshots;
 use self::steps::SentStep;
+use super::World;
 use super::requests::CALLS_FROM;
-use super::{Event, World};
 use crate::decisions::Value;
 use crate::invariants::idempotency::{CallHistory, IdHistories, Told};
 use crate::invariants::serial::Window;
@@ -56,16 +56,6 @@ pub(super) struct TransactionUsers {
     snapshots: Snapshots,
     /// Whether the run has reached the check that no try is left.
     has_ended: bool,
-}
-
-/// What is planned for the clients that make transactions.
-pub(in crate::world) enum TransactionEvent {
-    /// The planned call with this index begins.
-    Call(usize),
-    /// The planned single operation with this index begins.
-    Operation(usize),
-    /// The driver of a machine works on its part of the snapshot with this name.
-    Part(String, usize, PartTask),
 }
 
 /// The steps of a client under an idempotency id.
@@ -107,32 +97,13 @@ impl World {
     pub(super) fn plan_transactions(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.transactions.clone() else { return };
         self.plan_snapshots(cluster, "snapshot", &plan.snapshots_ms);
-        let calls =
-            plan.calls.iter().enumerate().map(|(at, it)| (it.at_ms, TransactionEvent::Call(at)));
-        let operations = plan
-            .operations
-            .iter()
-            .enumerate()
-            .map(|(at, it)| (it.at_ms, TransactionEvent::Operation(at)));
-        for (at_ms, event) in calls.chain(operations) {
-            self.plan(cluster, self.begun_us + at_ms * 1_000, Event::Transactions(event));
+        for it in plan.calls {
+            self.plan(cluster, it.at_ms, |world, cluster| {
+                world.begin_transaction(cluster, it, None);
+            });
         }
-    }
-
-    pub(super) fn on_transaction_event(
-        &mut self,
-        cluster: &mut SimulatedCluster,
-        event: TransactionEvent,
-    ) {
-        let plan = || self.schedule.extras.transactions.as_ref().expect("the event is planned");
-        match event {
-            TransactionEvent::Call(at) => {
-                _ = self.begin_transaction(cluster, plan().calls[at].clone(), None)
-            }
-            TransactionEvent::Part(snapshot, node, task) => {
-                self.on_part_task(cluster, (snapshot, node), task)
-            }
-            TransactionEvent::Operation(at) => self.submit(cluster, plan().operations[at].clone()),
+        for it in plan.operations {
+            self.plan(cluster, it.at_ms, |world, cluster| world.submit(cluster, it));
         }
     }
 

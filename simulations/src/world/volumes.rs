@@ -7,15 +7,15 @@ mod user;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use quoit_protocol::TableChange;
-use quoit_ring::{ConflictPolicy, TableOptions};
+use quoit_client::{NewKind, NewTable};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_volumes::Volumes;
 
 use self::user::User;
-use super::{Event, World};
+use super::World;
+use super::tables::register;
 use crate::invariants::volumes::History;
-use crate::plan::{Datacenters, Delays};
+use crate::plan::Delays;
 use crate::world::tasks::Role;
 
 /// The name of the table, and of its first volume.
@@ -33,22 +33,9 @@ pub(super) struct VolumeUsers {
 impl World {
     /// Creates the table and its first volume before the load. Returns whether that has succeeded.
     pub(super) fn create_volumes(&mut self, cluster: &mut SimulatedCluster) -> bool {
-        let Some((replication, numbers)) =
-            self.schedule.extras.volumes.as_ref().map(|it| it.replicas.clone())
-        else {
-            return true;
-        };
-        let (record, numbers) = (self.newest_record(), (0..).map(Datacenters::name).zip(numbers));
-        let change = TableChange::CreateForVolumes {
-            name: TABLE.to_owned(),
-            options: TableOptions {
-                replication,
-                policy: ConflictPolicy::Register,
-                ..Default::default()
-            },
-            datacenters: numbers.filter(|it| record.datacenters().contains(&&*it.0)).collect(),
-            since: record.epoch,
-        };
+        let Some(plan) = &self.schedule.extras.volumes else { return true };
+        let table = NewTable::new(TABLE, NewKind::Volumes, register(plan.replicas.0));
+        let change = self.creation_of(table, &plan.replicas.1);
         if !self.change_until(cluster, &change, |world| world.volumes.table.is_some()) {
             return false;
         }
@@ -63,7 +50,9 @@ impl World {
     pub(super) fn plan_volumes(&mut self, cluster: &mut SimulatedCluster) {
         let Some(plan) = self.schedule.extras.volumes.clone() else { return };
         for (at, operation) in plan.operations.iter().enumerate() {
-            self.plan(cluster, self.begun_us + operation.at_ms * 1_000, Event::Volumes(at));
+            self.plan(cluster, operation.at_ms, move |world, cluster| {
+                world.begin_volume_operation(cluster, at)
+            });
         }
         self.plan_snapshots(cluster, "volumes", &[plan.backup_ms]);
     }

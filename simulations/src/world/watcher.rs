@@ -23,7 +23,7 @@ impl Watcher for World {
 
     fn on_alarm(&mut self, cluster: &mut SimulatedCluster, alarm: Alarm) {
         let event = self.planned.remove(&alarm).expect("the world has set all alarms");
-        self.dispatch(cluster, event);
+        event(self, cluster);
     }
 
     fn on_started(&mut self, cluster: &SimulatedCluster, node: usize) {

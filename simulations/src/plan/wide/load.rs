@@ -43,7 +43,7 @@ pub(super) fn plan(run: &mut Run) {
         let (key, rivals) = match usage {
             Usage::Workload(_) => (random.below(keys), 1),
             Usage::Changes | Usage::Conditions => {
-                (contested_key(&table, keys, &mut random), 1 + random.below(3))
+                (contested_key(run, &table, keys, &mut random), 1 + random.below(3))
             }
         };
         for _ in 0..rivals {
@@ -70,10 +70,11 @@ fn usage(run: &Run, table: usize, random: &mut Random) -> Usage {
     }
 }
 
-/// One of a few keys. If values expire, it is no counter: the checkers need all its additions.
-fn contested_key(table: &Table, keys: u64, random: &mut Random) -> u64 {
+/// One of a few keys. The checkers need all additions to a counter, so it must not get the time to live of its table.
+fn contested_key(run: &Run, table: &Table, keys: u64, random: &mut Random) -> u64 {
     let key = random.below(keys.clamp(4, 12));
-    if table.ttl_ms.is_some() && changes::is_counter(key) { key + 1 + random.below(3) } else { key }
+    let would_expire = table.ttl_ms.is_some() && !run.has(Feature::ExpiringCounters);
+    if would_expire && changes::is_counter(key) { key + 1 + random.below(3) } else { key }
 }
 
 fn draw_action(usage: Usage, key: u64, random: &mut Random) -> Action {
@@ -116,6 +117,9 @@ impl Extras {
             }
             Action::Put if self.large_values && random.below(3) == 0 => Action::PutLarge(bytes),
             Action::Replace if self.large_values && random.below(6) == 0 => {
+                Action::ReplaceLarge(bytes)
+            }
+            Action::PutIfAbsent if self.large_values && !is_register && random.below(12) == 0 => {
                 Action::ReplaceLarge(bytes)
             }
             Action::Scan if !self.scans => Action::Get,

@@ -17,7 +17,7 @@ pub(super) fn plan(run: &mut Run) {
     // The checkers go by the planned levels. Only a majority means the same with every N.
     let has_levels = run.schedule.datacenters.is_some();
     let asks_majority = |it: &Table| [it.read, it.write] == [it.replication / 2 + 1; 2];
-    let is_fit = |it: &Table| !it.sloppy && (has_levels || asks_majority(it));
+    let is_fit = |it: &Table| has_levels || asks_majority(it);
     let fit = (0..).zip(&run.schedule.tables).filter(|(_, table)| is_fit(table));
     let mut tables: Vec<PlannedTable> =
         fit.map(|(position, _)| PlannedTable::Table(position)).collect();

@@ -37,9 +37,16 @@ pub(super) fn plan(run: &mut Run) {
     }
     run.schedule.tables = tables;
     if run.has(Feature::Conditions) {
-        // Conditional puts need strict quorums and majorities. The load finds their table at the end of the list.
+        // Conditional puts need strict quorums. The load finds their table at the end of the list.
         let replication = run.schedule.tables[0].replication;
-        run.schedule.tables.push(majorities(ConflictPolicy::Siblings, replication));
+        let mut table = Table::majorities(ConflictPolicy::Siblings, replication);
+        let mut random = run.random("table of conditions");
+        table.ttl_ms = run.has(Feature::Expiry).then(|| 100 + random.below(10_000));
+        if run.has(Feature::OtherLevels) {
+            table.write = replication;
+            table.read = pick(&[table.read, replication], &mut random);
+        }
+        run.schedule.tables.push(table);
     }
     if run.schedule.datacenters.is_some() {
         draw_datacenter_options(run, &mut random);
@@ -50,12 +57,6 @@ pub(super) fn plan(run: &mut Run) {
 
 fn is_no_register(table: &Table) -> bool {
     table.policy != ConflictPolicy::Register
-}
-
-/// A strict table whose R and W are the majority.
-fn majorities(policy: ConflictPolicy, replication: u8) -> Table {
-    let majority = replication / 2 + 1;
-    Table { policy, replication, read: majority, write: majority, ttl_ms: None, sloppy: false }
 }
 
 /// Draws as many tables as are needed for each policy and each N of the run to occur.
@@ -83,7 +84,10 @@ fn draw_tables(run: &Run, random: &mut Random) -> Vec<Table> {
     }
     let first = random.below(drawn.len() as u64) as usize;
     let policies = drawn.into_iter().cycle().skip(first);
-    policies.zip(numbers).map(|(policy, replication)| majorities(policy, replication)).collect()
+    policies
+        .zip(numbers)
+        .map(|(policy, replication)| Table::majorities(policy, replication))
+        .collect()
 }
 
 /// Changes one of the tables that are fit for it, and each other one of them in half of the runs.
@@ -112,7 +116,7 @@ fn draw_datacenter_options(run: &mut Run, random: &mut Random) {
     for (at, table) in run.schedule.tables.iter_mut().enumerate() {
         let mut numbers = Vec::new();
         if has_numbers && (at == certain || random.below(2) == 0) {
-            table.replication = table.replication.max(2);
+            table.replication = table.replication.max(1 + (run.schedule.seed % 2) as u8);
             numbers.extend(
                 (0..count).map(|_| 1 + random.below(u64::from(table.replication) - 1) as u8),
             );

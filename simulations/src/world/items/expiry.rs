@@ -46,7 +46,7 @@ impl World {
             table: self.item_table_id(),
             schema: Box::new(schema),
             tracking: Vec::new(),
-            since: self.record.as_ref().expect("the cluster has a record").epoch,
+            since: self.newest_record().epoch,
         }))
     }
 

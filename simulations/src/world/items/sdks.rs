@@ -7,7 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use quoit_client::runtime::unless;
-use quoit_client::{CallAttempt, Calls, EditError};
+use quoit_client::{CallAttempt, Calls, Edit, EditError};
 use quoit_simulated_cluster::SimulatedCluster;
 use tokio::sync::{oneshot, watch};
 
@@ -75,6 +75,7 @@ impl World {
         node: usize,
         intent: Intent,
         number: u32,
+        age_ms: u64,
         mut sdk: oneshot::Sender<Reply>,
     ) {
         let definition = self.newest_record().table(items::TABLE).cloned();
@@ -96,12 +97,8 @@ impl World {
                 }
                 let table = link.library().table_of(&definition);
                 let key = workloads::key(intent.key);
-                Reply::of(
-                    calls
-                        .edit(&table, &key, &intent.edit().into(), attempt, || link.wall())
-                        .await
-                        .err(),
-                )
+                let edit = Edit::from(intent.edit()).of_age(attempt, age_ms);
+                Reply::of(calls.edit(&table, &key, &edit, attempt, || link.wall()).await.err())
             };
             if let Some(reply) = unless(unless(connection.changed(), sdk.closed()), reply).await {
                 let _ = sdk.send(reply);
@@ -146,7 +143,7 @@ async fn call(
         let delay_us =
             link.below(if happens(late_percent) { DELAYS_US_MAX.1 } else { DELAYS_US_MAX.0 });
         link.tell_in(delay_us, move |world, cluster| {
-            world.serve(cluster, gateway, intent, number, sdk)
+            world.serve(cluster, gateway, intent, number, delay_us / 1_000, sdk)
         });
         let received = async {
             let reply = reply.await.ok();

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quoit_objects::{Answered, Cluster, Counts, Error, Worker};
-use quoit_protocol::{ClientResponse, Export, ExportKeys, Head, Key};
-use quoit_ring::{ClusterRecord, Companion, Level, TableId};
-use quoit_session::{Answer, Request};
+use quoit_objects::table::{PAGE_ROWS, Table};
+use quoit_objects::{Cluster, Counts, Error, Worker};
+use quoit_protocol::Key;
+use quoit_ring::{ClusterRecord, Companion};
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::user::User;
@@ -170,7 +170,8 @@ impl User {
         let is_convertible =
             |key: &Key| !crowded.contains(&record.vnodes.vnode_of(record.token(&key.partition)));
         for companion in self.table.companions() {
-            let keys = self.keys_of(record, companion.of(self.table.id)).await?.into_iter();
+            let table = Table { cluster: self.link.clone(), id: companion.of(self.table.id) };
+            let keys = keys_of(&table, record).await?.into_iter();
             match companion {
                 Companion::Directory => {
                     stock[0] =
@@ -186,29 +187,21 @@ impl User {
         stock[2] = chunks.len();
         Ok(stock)
     }
+}
 
-    async fn keys_of(&self, record: &ClusterRecord, table: TableId) -> Result<Vec<Key>, Error> {
-        let mut keys = Vec::new();
-        for vnode in record.vnodes.all() {
-            let mut after = None;
-            loop {
-                let export =
-                    Export { head: Head { vnode, ..Head::of(table) }, after, limit: 1_000 };
-                let page = match self
-                    .link
-                    .perform(Request::new(ExportKeys(export)), Some(Level::Quorum))
-                    .await?
-                {
-                    Answered { answer: Answer::Other(ClientResponse::KeyPage(page)), .. } => page,
-                    other => panic!("a page of keys is answered with {other:?}"),
-                };
-                keys.extend(page.keys);
-                after = page.after;
-                if after.is_none() {
-                    break;
-                }
-            }
+/// All keys of a table.
+pub(in crate::world) async fn keys_of(
+    table: &Table,
+    record: &ClusterRecord,
+) -> Result<Vec<Key>, Error> {
+    let mut keys = Vec::new();
+    for vnode in record.vnodes.all() {
+        let mut page = table.some_keys(vnode, None, PAGE_ROWS).await?;
+        while page.after.is_some() {
+            keys.append(&mut page.keys);
+            page = table.some_keys(vnode, page.after, PAGE_ROWS).await?;
         }
-        Ok(keys)
+        keys.extend(page.keys);
     }
+    Ok(keys)
 }

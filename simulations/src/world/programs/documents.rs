@@ -7,7 +7,7 @@ use quoit_client::tracking::{
     Feed, FeedOptions, IndexDefinition, IndexField, IndexKind, IndexProjection, LaneCount,
     TrackingChange,
 };
-use quoit_client::{Cause, ConflictPolicy, NewKind, NewTable, TableOptions};
+use quoit_client::{Cause, NewKind, NewTable, TableOptions};
 use quoit_protocol::transaction::{IDEMPOTENCY_MS, STEPS_MAX};
 
 use super::{Outcome, Program};
@@ -22,7 +22,6 @@ pub(super) fn table(options: TableOptions) -> NewTable {
         None,
     );
     index.projection = IndexProjection::Keys;
-    let options = TableOptions { policy: ConflictPolicy::Register, ..options };
     NewTable::new(TABLE, NewKind::Plain, options)
         .tracked([feed(None), TrackingChange::CreateIndex(index)])
 }

@@ -91,6 +91,7 @@ impl Link {
             self.commands.clone(),
             self.known.subscribe(),
             profile,
+            Arc::default(),
         )
     }
 

@@ -263,10 +263,9 @@ impl World {
                 self.checks.tries.has_placed(Dot { time: *time, actor: Actor(*actor) })
             })
             .collect();
-        let gap = events::find_gap(
-            events,
-            &Decided { releases, ..self.decided_under(&observed.feed, (table, key)) },
-        );
+        let rule_ended = self.tracking.rules_ended.first().copied().filter(|_| is_item);
+        let decided = self.decided_under(&observed.feed, (table, key));
+        let gap = events::find_gap(events, &Decided { releases, rule_ended, ..decided });
         if gap.is_some() || self.ledger.is_counter((table, key)) {
             return gap.or_else(|| events::find_wrong_sum(events));
         }
@@ -312,7 +311,7 @@ impl World {
             is_first_new: born >= Some(feed.first),
             is_last_final,
             values,
-            releases: Vec::new(),
+            ..Decided::default()
         }
     }
 

@@ -7,7 +7,7 @@ use quoit_client::feed::{Scope, Start, WatchError};
 use quoit_client::runtime::unless;
 use quoit_protocol::feed::{FeedEvent, KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane};
 use quoit_protocol::value_checksum;
-use quoit_ring::ConflictPolicy;
+use quoit_ring::{ConflictPolicy, TableId};
 use quoit_session::Request;
 use quoit_simulated_cluster::SimulatedCluster;
 
@@ -28,10 +28,27 @@ impl World {
                 if let Ok(table) = link.library().table_now(&name).await {
                     let outcome = watch(&link, &table).await;
                     link.log(format!("TRACKING a watch of {name} ends: {outcome:?}"));
+                    let id = table.definition().id;
+                    if let Err(error) = outcome {
+                        link.tell(move |world, _| world.check_end_of_watch(id, &error));
+                    }
                 }
                 link.pause_us(link.below(PAUSE_US_MAX)).await;
             }
         });
+    }
+
+    /// A watch may meet faults, and a feed that is turned on or off. But only a loss makes its cursor useless.
+    fn check_end_of_watch(&mut self, table: TableId, error: &WatchError) {
+        let is_possible = match error {
+            WatchError::NoFeed { .. } | WatchError::NotActive { .. } | WatchError::FeedEnded => {
+                true
+            }
+            WatchError::CursorExpired => self.ledger.has_loss,
+            _ => error.is_transient(),
+        };
+        let holds = is_possible || !self.is_judged_table(table);
+        self.checks.numbers.verdict.expect(holds, || format!("a watch ends with: {error}"));
     }
 
     /// Begins to read a lane from its first event to its last one.

@@ -38,17 +38,10 @@ impl World {
         }
         let until =
             self.expiry_clocks(cluster).0.plus_ms(u64::from(outboxes::DONE_WITHIN_S - 60) * 1_000);
-        let mut left = None;
-        for _ in 0..outboxes::DONE_WITHIN_S {
-            left = self.try_left(cluster, until);
-            if left.is_none() || self.checks.is_violated() {
-                break;
-            }
-            self.remove_damage(cluster);
-            self.run_for(cluster, SEARCHED_EVERY_US);
-        }
-        let holds = left.is_none() || self.checks.is_violated();
-        self.checks.endings.expect(holds, || left.unwrap_or_default());
+        let left = self.repair_until_gone(cluster, outboxes::DONE_WITHIN_S, |world, cluster| {
+            world.try_left(cluster, until)
+        });
+        self.checks.endings.expect(left.is_none(), || left.unwrap_or_default());
         self.transactions.has_ended = !self.checks.is_violated()
             && self.stuck_tables().is_empty()
             && self.try_left(cluster, HybridTime(u64::MAX)).is_none();
@@ -68,7 +61,7 @@ impl World {
 
     /// Describes a state of a try that is due by `until`.
     fn try_left(&self, cluster: &SimulatedCluster, until: HybridTime) -> Option<String> {
-        let record = self.record.as_ref().expect("the cluster has a record");
+        let record = self.newest_record();
         let stuck = self.stuck_tables();
         let can_end = |table: &&Table| {
             self.tables

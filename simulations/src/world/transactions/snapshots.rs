@@ -9,11 +9,10 @@ use quoit_protocol::SharedRecord;
 use quoit_ring::Epoch;
 use quoit_simulated_cluster::SimulatedCluster;
 
-use super::TransactionEvent;
 use crate::invariants::snapshots::{self, Commit};
 use crate::plan::stream;
+use crate::world::World;
 use crate::world::parts::{Part, Snapshot};
-use crate::world::{Event, World};
 
 /// Maximum time until a node is asked for its part, and until it has frozen its store.
 const DELAY_US_MAX: u64 = 400_000;
@@ -45,12 +44,11 @@ impl World {
         let mut random = stream(self.schedule.seed, "snapshots", 0);
         for (number, at_ms) in times_ms.iter().enumerate() {
             for node in 0..cluster.machines.len() {
-                let event = TransactionEvent::Part(format!("{name} {number}"), node, PartTask::Ask);
-                self.plan(
-                    cluster,
-                    self.begun_us + at_ms * 1_000 + random.below(DELAY_US_MAX),
-                    Event::Transactions(event),
-                );
+                let part = (format!("{name} {number}"), node);
+                let at_us = self.begun_us + at_ms * 1_000 + random.below(DELAY_US_MAX);
+                self.plan_in(cluster, at_us - cluster.time_us(), |world, cluster| {
+                    world.on_part_task(cluster, part, PartTask::Ask)
+                });
             }
         }
     }
@@ -97,11 +95,9 @@ impl World {
                 };
                 let delay_us =
                     stream(self.schedule.seed, &snapshot, node as u64).below(DELAY_US_MAX);
-                self.plan_in(
-                    cluster,
-                    delay_us,
-                    Event::Transactions(TransactionEvent::Part(snapshot, node, task)),
-                );
+                self.plan_in(cluster, delay_us, move |world, cluster| {
+                    world.on_part_task(cluster, (snapshot, node), task)
+                });
             }
             PartStep::Store { hold } => {
                 let snapshots = &mut self.transactions.snapshots;

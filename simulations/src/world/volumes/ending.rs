@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use quoit_objects::table::{PAGE_ROWS, Table, in_batches};
+use quoit_objects::table::{Table, in_batches};
 use quoit_objects::{Cluster, Frozen};
 use quoit_protocol::Key;
 use quoit_ring::{ClusterRecord, Companion, TableId};
@@ -18,6 +18,7 @@ use crate::invariants::volumes::{Contents, Copy};
 use crate::plan::Delays;
 use crate::plan::PASS_MS;
 use crate::world::World;
+use crate::world::objects::keys_of;
 use crate::world::parts::Snapshot;
 
 /// Maximum number of collections. One may miss a piece that only a minority has.
@@ -167,18 +168,6 @@ impl User {
 
 /// The values of all pieces.
 async fn values(pieces: &Table, record: &ClusterRecord) -> Result<Vec<Bytes>, Error> {
-    let mut keys = Vec::new();
-    for vnode in record.vnodes.all() {
-        let mut page = pieces.some_keys(vnode, None, PAGE_ROWS).await?;
-        while page.after.is_some() {
-            keys.append(&mut page.keys);
-            page = pieces.some_keys(vnode, page.after, PAGE_ROWS).await?;
-        }
-        keys.extend(page.keys);
-    }
-    Ok(in_batches(keys, |key| pieces.get(key))
-        .await?
-        .iter()
-        .filter_map(|held| held.value())
-        .collect())
+    let held = in_batches(keys_of(pieces, record).await?, |key| pieces.get(key)).await?;
+    Ok(held.iter().filter_map(|held| held.value()).collect())
 }
