@@ -120,6 +120,8 @@ pub struct RecordConsensus<O> {
     votes_as: Option<u64>,
     /// `false` once the shard has stopped. Records are then not saved, and the core puts them into force at once.
     pub(crate) has_disk: bool,
+    /// Reports that the node has not taken yet, oldest first.
+    events: Vec<RecordEvent<O>>,
 }
 
 /// What [`RecordConsensus`] reports to its node, which must act on it.
@@ -188,7 +190,14 @@ impl<O: Clone> RecordConsensus<O> {
             vote_unsaved: false,
             votes_as: None,
             has_disk: true,
+            events: Vec::new(),
         }
+    }
+
+    /// Takes the reports for the node. Call this after passing on a message, a change, a setting, the result of a save or a
+    /// deadline.
+    pub fn take_events(&mut self) -> Vec<RecordEvent<O>> {
+        std::mem::take(&mut self.events)
     }
 
     /// Sets the names and host names that the configuration has for the initial members, or for this node.
@@ -211,15 +220,9 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     /// Sets whether all members can read a record with an extension. If so, this node may propose one with its names.
-    pub fn set_may_extend(
-        &mut self,
-        may_extend: bool,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
+    pub fn set_may_extend(&mut self, may_extend: bool, now: Instant, effects: &mut Effects) {
         self.may_extend = may_extend;
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 
     /// The record in force.
@@ -249,34 +252,22 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// Sets the incarnation under which this node votes: 0 if the node has never lost data, `None` while it does not
     /// know whether it has.
-    pub fn set_votes_as(
-        &mut self,
-        votes_as: Option<u64>,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
+    pub fn set_votes_as(&mut self, votes_as: Option<u64>, now: Instant, effects: &mut Effects) {
         self.votes_as = votes_as;
         if votes_as.is_none() {
             self.withdraw_own_changes();
         }
         self.end_wait_for_era(effects);
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 
     /// Sets the changes of members and owners that this node itself wants, in place of the earlier ones. Those that are
     /// valid for the record in force are proposed together, as one version.
     ///
     /// The changes name configuration numbers, so none is made twice: it is not valid any more once it is made.
-    pub fn set_own_changes(
-        &mut self,
-        changes: Vec<Change>,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
+    pub fn set_own_changes(&mut self, changes: Vec<Change>, now: Instant, effects: &mut Effects) {
         self.own_changes = changes;
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 
     /// Whether the record in force names the incarnation under which this node votes. If so, the node cannot have voted
@@ -377,11 +368,10 @@ impl<O: Clone> RecordConsensus<O> {
         message: PeerMessage,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         self.dispatch(from, request, message, now, effects);
         self.drain_loopback(now, effects);
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 
     /// Handles a decided record that another shard of this member follows.
@@ -390,10 +380,9 @@ impl<O: Clone> RecordConsensus<O> {
         record: ClusterRecord,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         self.adopt(record, effects);
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 
     fn dispatch(
@@ -501,7 +490,6 @@ impl<O: Clone> RecordConsensus<O> {
         result: Result<(), String>,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         let Some(record) = self.adopting.pop_front() else { return };
         if let Err(reason) = result {
@@ -518,19 +506,14 @@ impl<O: Clone> RecordConsensus<O> {
         self.propose_at = None;
         self.failed_tries = 0;
         self.current = Some(record.into());
-        events.push(RecordEvent::NewRecord);
+        self.events.push(RecordEvent::NewRecord);
         self.expect_new_era_again();
-        self.end_decided_changes(events);
-        self.work_on_changes(now, effects, events);
+        self.end_decided_changes();
+        self.work_on_changes(now, effects);
     }
 
     /// Gives up a proposal whose time has run out, makes the proposal that is due, and ends changes that are too late.
-    pub fn on_deadline(
-        &mut self,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
+    pub fn on_deadline(&mut self, now: Instant, effects: &mut Effects) {
         if self.proposal.as_ref().is_some_and(|proposal| proposal.deadline <= now) {
             self.back_off(now);
         }
@@ -541,7 +524,7 @@ impl<O: Clone> RecordConsensus<O> {
             }
         }
         self.drain_loopback(now, effects);
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 }
 

@@ -6,13 +6,13 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, NodeId};
 
-use super::{NodeCore, turn};
+use super::NodeCore;
 use crate::cluster::ClientRequestId;
-use crate::cluster::record::{ChangeResult, OperatorChange};
+use crate::cluster::record::OperatorChange;
 use crate::event::{Effect, Effects};
 use crate::messages::handshake::EXTENSION_SINCE;
-use crate::messages::operation::{Origin, not_done};
-use crate::time::Now;
+use crate::messages::operation::not_done;
+use crate::time::{Instant, Now};
 
 impl NodeCore {
     /// Whether this node has compared its record with those of its peers, and knows of no later one. Until then, a node
@@ -53,13 +53,12 @@ impl NodeCore {
             }
         };
         if let Some(failure) = self.extension_refusal("access rules", "access rule") {
-            let origin = Origin::Client { connection, request };
-            return turn!(self, now, effects).refuse(origin, failure);
+            return self.refuse_client(from, failure, now, effects);
         }
         self.propose_for_operator(from, change, ask.deadline_ms, now, effects);
     }
 
-    /// Proposes a change of the record's extension. The operator gets an answer within `deadline_ms`.
+    /// Proposes an operator's change of the record. The operator gets an answer within `deadline_ms`.
     pub(super) fn propose_for_operator(
         &mut self,
         from: ClientRequestId,
@@ -68,12 +67,14 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let deadline_ms = deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
-        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
-        let mut events = Vec::new();
-        let consensus = &mut self.cluster.consensus;
-        consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        let deadline = self.deadline_of_change(deadline_ms, now);
+        self.cluster.consensus.on_operator_change(from, change, deadline, now.instant, effects);
+        self.on_record_events(now, effects);
+    }
+
+    /// Deadline of a change of the record whose client waits for `deadline_ms`.
+    pub(super) fn deadline_of_change(&self, deadline_ms: u32, now: Now) -> Instant {
+        now.instant.plus_ms(deadline_ms.clamp(1, self.cluster.config.deadline_ms_max).into())
     }
 
     /// Why the record must not get its extension yet. A member of an older version could follow no later record, and
@@ -102,22 +103,11 @@ impl NodeCore {
         })
     }
 
-    pub(super) fn answer_change_access(
-        &mut self,
-        from: ClientRequestId,
-        result: &ChangeResult,
-        now: Now,
+    pub(super) fn tell_access(
+        &self,
+        (connection, request): ClientRequestId,
         effects: &mut Effects,
     ) {
-        let Some(failure) = result.operator_failure("quoit access list") else {
-            return self.tell_access(from, effects);
-        };
-        let (connection, request) = from;
-        let origin = Origin::Client { connection, request };
-        turn!(self, now, effects).refuse(origin, failure);
-    }
-
-    fn tell_access(&self, (connection, request): ClientRequestId, effects: &mut Effects) {
         let rules = self.access().clone();
         let answer = AccessAnswer {
             node: self.cluster.config.node,

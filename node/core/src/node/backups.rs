@@ -5,11 +5,10 @@ use quoit_protocol::backup::{BackupAnswer, BackupProgress, BackupQuestion, Chang
 use quoit_ring::ClusterRecord;
 use quoit_ring::backup::BackupChange;
 
-use super::{NodeCore, turn};
+use super::NodeCore;
 use crate::cluster::ClientRequestId;
-use crate::cluster::record::{ChangeResult, OperatorChange};
+use crate::cluster::record::OperatorChange;
 use crate::event::{Effect, Effects};
-use crate::messages::operation::Origin;
 use crate::time::Now;
 
 impl NodeCore {
@@ -33,26 +32,19 @@ impl NodeCore {
         if matches!(*ask.change, BackupChange::Schedule(_))
             && let Some(failure) = self.extension_refusal("a schedule of backups", "schedule")
         {
-            let (connection, request) = from;
-            let origin = Origin::Client { connection, request };
-            return turn!(self, now, effects).refuse(origin, failure);
+            return self.refuse_client(from, failure, now, effects);
         }
         let change = OperatorChange::of_backups(ask.change, self.corrected_wall(now));
         self.propose_for_operator(from, change, ask.deadline_ms, now, effects);
     }
 
-    pub(super) fn answer_change_backups(
-        &mut self,
+    pub(super) fn tell_backups(
+        &self,
         (connection, request): ClientRequestId,
-        result: &ChangeResult,
-        now: Now,
         effects: &mut Effects,
     ) {
-        let Some(failure) = result.operator_failure("quoit backup show") else {
-            let message = self.backup_answer().into();
-            return effects.push(Effect::ToClient { connection, request, message });
-        };
-        turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
+        let message = self.backup_answer().into();
+        effects.push(Effect::ToClient { connection, request, message });
     }
 
     fn backup_answer(&self) -> Box<BackupAnswer> {

@@ -28,12 +28,13 @@ impl NodeCore {
     /// Begins a client's request. The client's rights were checked before.
     pub(super) fn on_client(
         &mut self,
-        (connection, request): ClientRequestId,
+        client: ClientRequestId,
         rights: &Rights,
         message: ClientRequest,
         now: Now,
         effects: &mut Effects,
     ) {
+        let (connection, request) = client;
         let origin = Origin::Client { connection, request };
         if let Some(traced) = TracedRequest::of(&message, self.record()) {
             self.observer.traces.begin(origin, Some(traced), now.instant);
@@ -46,8 +47,7 @@ impl NodeCore {
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
             let refused = refused.or_else(|| self.table_refusal(head.table));
-            let refused = refused
-                .or_else(|| self.quota_refusal((connection, request), &message, rights, now));
+            let refused = refused.or_else(|| self.quota_refusal(client, &message, rights, now));
             if let Some(failure) = refused {
                 return turn!(self, now, effects).refuse(origin, failure);
             }
@@ -65,20 +65,18 @@ impl NodeCore {
                 let message = admission::tell_record(&turn);
                 effects.push(Effect::ToClient { connection, request, message });
             }
-            ClientRequest::AskTime(_) => {
-                self.ask_all_shards((connection, request), Question::Time, now, effects);
-            }
+            ClientRequest::AskTime(_) => self.ask_all_shards(client, Question::Time, now, effects),
             ClientRequest::AskStatus(_) => {
                 let question = Question::Status(StatusDetail::Nothing);
-                self.ask_all_shards((connection, request), question, now, effects);
+                self.ask_all_shards(client, question, now, effects);
             }
             ClientRequest::AskRepair(what) => {
                 let question = Question::Status(StatusDetail::Repair(what));
-                self.ask_all_shards((connection, request), question, now, effects);
+                self.ask_all_shards(client, question, now, effects);
             }
             ClientRequest::AskActivity(_) => {
                 let question = Question::Status(StatusDetail::Activity);
-                self.ask_all_shards((connection, request), question, now, effects);
+                self.ask_all_shards(client, question, now, effects);
             }
             ClientRequest::AcceptLoss(_) if self.cluster.continuity.is_declared_dead() => {
                 // If its removal is cancelled, the other replicas may still refill it.
@@ -88,12 +86,7 @@ impl NodeCore {
                 turn!(self, now, effects).refuse(origin, failure);
             }
             ClientRequest::AcceptLoss(accept) => {
-                self.ask_all_shards(
-                    (connection, request),
-                    Question::AcceptLoss(accept),
-                    now,
-                    effects,
-                );
+                self.ask_all_shards(client, Question::AcceptLoss(accept), now, effects)
             }
             ClientRequest::AskSnapshots(asked) => {
                 let action = SnapshotQuestion::Action(asked.action);
@@ -111,29 +104,21 @@ impl NodeCore {
                 effects.push(Effect::Snapshots { connection, request, action });
             }
             ClientRequest::RunScrub(_) => {
-                self.ask_all_shards((connection, request), Question::RunScrub, now, effects);
+                self.ask_all_shards(client, Question::RunScrub, now, effects)
             }
             ClientRequest::ChangeTables(change) => {
-                self.on_change_tables((connection, request), change, now, effects);
+                self.on_change_tables(client, change, now, effects)
             }
             ClientRequest::AskMembers(_) => {
-                self.ask_all_shards((connection, request), Question::Members, now, effects);
+                self.ask_all_shards(client, Question::Members, now, effects)
             }
             ClientRequest::ChangeMembers(change) => {
-                self.on_change_members((connection, request), change, now, effects);
+                self.on_change_members(client, change, now, effects)
             }
-            ClientRequest::AskAccess(ask) => {
-                self.on_ask_access((connection, request), ask, now, effects)
-            }
-            ClientRequest::AskBackups(ask) => {
-                self.on_ask_backups((connection, request), ask.question, effects);
-            }
-            ClientRequest::ChangeBackups(ask) => {
-                self.on_change_backups((connection, request), ask, now, effects);
-            }
-            ClientRequest::ReadLane(read) => {
-                self.on_read_lane((connection, request), *read, now, effects);
-            }
+            ClientRequest::AskAccess(ask) => self.on_ask_access(client, ask, now, effects),
+            ClientRequest::AskBackups(ask) => self.on_ask_backups(client, ask.question, effects),
+            ClientRequest::ChangeBackups(ask) => self.on_change_backups(client, ask, now, effects),
+            ClientRequest::ReadLane(read) => self.on_read_lane(client, *read, now, effects),
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => {
@@ -161,6 +146,16 @@ impl NodeCore {
             }
             ClientRequest::ExportSpan(span) => self.on_export_span(origin, *span, now, effects),
         }
+    }
+
+    pub(super) fn refuse_client(
+        &mut self,
+        (connection, request): ClientRequestId,
+        failure: Failure,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
     }
 
     pub(super) fn on_export(

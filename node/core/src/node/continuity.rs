@@ -105,9 +105,8 @@ impl NodeCore {
     /// Sets whether this node may vote on the cluster record, and under which incarnation.
     pub(super) fn update_vote_right(&mut self, now: Now, effects: &mut Effects) {
         let votes_as = self.cluster.continuity.votes_as();
-        let mut events = Vec::new();
-        self.cluster.consensus.set_votes_as(votes_as, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        self.cluster.consensus.set_votes_as(votes_as, now.instant, effects);
+        self.on_record_events(now, effects);
         if !self.shard().is_whole() {
             // A shard that has lost data must not end its moves any more.
             let (epoch, changes) = (self.epoch(), Default::default());

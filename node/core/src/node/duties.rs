@@ -134,9 +134,8 @@ impl NodeCore {
             Duty::Transactions => self.shard.transactions.on_deadline(dots, turn),
             Duty::Record => {
                 self.choose_first_shards();
-                let mut events = Vec::new();
-                self.cluster.consensus.on_deadline(now.instant, effects, &mut events);
-                self.on_record_events(events, now, effects);
+                self.cluster.consensus.on_deadline(now.instant, effects);
+                self.on_record_events(now, effects);
             }
             Duty::Holds => self.advance_holds(now, effects),
             Duty::Continuity => self.advance_continuity(now, effects),

@@ -11,12 +11,12 @@ use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
-use crate::cluster::record::{ChangeResult, OperatorChange, RecordEvent};
+use crate::cluster::record::{OperatorChange, RecordEvent};
 use crate::event::{Effect, Effects};
 use crate::member::gathering::Question;
 use crate::membership::Membership;
 use crate::messages::handshake::LAYOUT_SINCE;
-use crate::messages::operation::{Origin, not_done};
+use crate::messages::operation::not_done;
 use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
 use crate::repair::anti_entropy::Wanted;
 use crate::repair::settle::owners;
@@ -53,10 +53,8 @@ impl NodeCore {
             let epoch = self.epoch();
             return self.wish(|wishes| wishes.changes = (epoch, changes), now, effects);
         }
-        let mut events = Vec::new();
-        let consensus = &mut self.cluster.consensus;
-        consensus.set_own_changes(changes, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        self.cluster.consensus.set_own_changes(changes, now.instant, effects);
+        self.on_record_events(now, effects);
     }
 
     /// Begins to relabel keys if the record in force asks for that. Call this whenever another record is in force.
@@ -140,39 +138,27 @@ impl NodeCore {
             change => self.members_refusal(change).map(|it| not_done(FailureCode::Invalid, it)),
         };
         if let Some(failure) = refusal.or_else(|| self.claim_refusal(&message.change)) {
-            let (connection, request) = from;
-            let origin = Origin::Client { connection, request };
-            return turn!(self, now, effects).refuse(origin, failure);
+            return self.refuse_client(from, failure, now, effects);
         }
-        let deadline_ms = message.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
-        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
-        let mut events = Vec::new();
-        let consensus = &mut self.cluster.consensus;
         let change = match message.change {
-            MembersChange::Stage(staged) => Some(OperatorChange::of_members(Change::Stage(staged))),
-            MembersChange::Cancel => Some(OperatorChange::of_members(Change::Cancel)),
-            MembersChange::Apply(plan) => Some(OperatorChange::of_members(Change::Apply(plan))),
-            MembersChange::ApplyInstead(plan) => Some(OperatorChange::of_other_plan(plan)),
-            MembersChange::Claim(applicant) => Some(OperatorChange::of_claim(applicant)),
+            MembersChange::Stage(staged) => OperatorChange::of_members(Change::Stage(staged)),
+            MembersChange::Cancel => OperatorChange::of_members(Change::Cancel),
+            MembersChange::Apply(plan) => OperatorChange::of_members(Change::Apply(plan)),
+            MembersChange::ApplyInstead(plan) => OperatorChange::of_other_plan(plan),
+            MembersChange::Claim(applicant) => OperatorChange::of_claim(applicant),
             MembersChange::StageReplicas(table, replicas) => {
-                Some(OperatorChange::of_members(Change::StageReplicas(table, replicas)))
+                OperatorChange::of_members(Change::StageReplicas(table, replicas))
             }
-            MembersChange::Rescale(staged) => {
-                Some(OperatorChange::of_members(Change::Rescale(staged)))
-            }
-            MembersChange::Shards(count) => Some(OperatorChange::of_shards(count)),
-            MembersChange::Rebuilt(marks) => {
-                Some(OperatorChange::of_members(Change::Rebuilt(marks)))
-            }
+            MembersChange::Rescale(staged) => OperatorChange::of_members(Change::Rescale(staged)),
+            MembersChange::Shards(count) => OperatorChange::of_shards(count),
+            MembersChange::Rebuilt(marks) => OperatorChange::of_members(Change::Rebuilt(marks)),
             MembersChange::Recover(record) => {
-                consensus.on_recover(from, *record, deadline, now.instant, effects, &mut events);
-                None
+                let deadline = self.deadline_of_change(message.deadline_ms, now);
+                self.cluster.consensus.on_recover(from, *record, deadline, now.instant, effects);
+                return self.on_record_events(now, effects);
             }
         };
-        if let Some(change) = change {
-            consensus.on_operator_change(from, change, deadline, now.instant, effects, &mut events);
-        }
-        self.on_record_events(events, now, effects);
+        self.propose_for_operator(from, change, message.deadline_ms, now, effects);
     }
 
     /// Refuses a split while a member cannot be reached, or runs a release without shards.
@@ -244,32 +230,26 @@ impl NodeCore {
             match event {
                 RecordEvent::NewRecord | RecordEvent::Change(..) => {}
                 RecordEvent::MembersChange(from, result) => {
-                    self.answer_change_members(*from, result, now, effects);
+                    match result.operator_failure("quoit plan") {
+                        Some(failure) => self.refuse_client(*from, failure, now, effects),
+                        None => self.ask_all_shards(*from, Question::Members, now, effects),
+                    }
                 }
                 RecordEvent::AccessChange(from, result) => {
-                    self.answer_change_access(*from, result, now, effects);
+                    match result.operator_failure("quoit access list") {
+                        Some(failure) => self.refuse_client(*from, failure, now, effects),
+                        None => self.tell_access(*from, effects),
+                    }
                 }
                 RecordEvent::BackupsChange(from, result) => {
-                    self.answer_change_backups(*from, result, now, effects);
+                    match result.operator_failure("quoit backup show") {
+                        Some(failure) => self.refuse_client(*from, failure, now, effects),
+                        None => self.tell_backups(*from, effects),
+                    }
                 }
                 RecordEvent::NewEra => self.begin_era_for_recovered(now, effects),
             }
         }
-    }
-
-    fn answer_change_members(
-        &mut self,
-        from: ClientRequestId,
-        result: &ChangeResult,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        let Some(failure) = result.operator_failure("quoit plan") else {
-            return self.ask_all_shards(from, Question::Members, now, effects);
-        };
-        let (connection, request) = from;
-        let origin = Origin::Client { connection, request };
-        turn!(self, now, effects).refuse(origin, failure);
     }
 
     /// Distrusts all data, because this node has followed versions of the record that are lost. It does what it would
@@ -313,10 +293,8 @@ impl NodeCore {
                 effects.push(Effect::ToPeer { to: from, request: 0, message });
             }
             decided @ PeerMessage::Decided(_) => {
-                let mut events = Vec::new();
-                let consensus = &mut self.cluster.consensus;
-                consensus.on_message(from, 0, decided, now.instant, effects, &mut events);
-                self.on_record_events(events, now, effects);
+                self.cluster.consensus.on_message(from, 0, decided, now.instant, effects);
+                self.on_record_events(now, effects);
             }
             _ => {}
         }

@@ -17,9 +17,8 @@ impl NodeCore {
             return;
         }
         let may_extend = self.extension_refusal("names", "name").is_none();
-        let mut events = Vec::new();
-        self.cluster.consensus.set_may_extend(may_extend, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        self.cluster.consensus.set_may_extend(may_extend, now.instant, effects);
+        self.on_record_events(now, effects);
     }
 
     /// The reason to refuse the claim of a name. `None` if the claim may be proposed, or if the change is no claim.

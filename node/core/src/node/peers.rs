@@ -60,10 +60,8 @@ impl NodeCore {
             Subject::Jobs(it) => self.on_job_message(from, request, it, now, effects),
             Subject::Member(it) => self.on_member_message(from, request, it, now, effects),
             Subject::Record(it) => {
-                let mut events = Vec::new();
-                let consensus = &mut self.cluster.consensus;
-                consensus.on_message(from, request, it, now.instant, effects, &mut events);
-                self.on_record_events(events, now, effects);
+                self.cluster.consensus.on_message(from, request, it, now.instant, effects);
+                self.on_record_events(now, effects);
             }
         }
     }

@@ -44,10 +44,8 @@ impl NodeCore {
             Content::Offer(offer) => self.on_own_message(OwnMessage::Offer(offer), now, effects),
             Content::Belief(node, is_alive) => self.on_belief(node, is_alive, now),
             Content::Record(record) if record.epoch > self.epoch() => {
-                let mut events = Vec::new();
-                let consensus = &mut self.cluster.consensus;
-                consensus.on_decided((*record).clone(), now.instant, effects, &mut events);
-                self.on_record_events(events, now, effects);
+                self.cluster.consensus.on_decided((*record).clone(), now.instant, effects);
+                self.on_record_events(now, effects);
             }
             Content::Record(_) => {}
             Content::Wishes(wishes) => self.on_wishes(from, wishes, now, effects),
@@ -82,7 +80,7 @@ impl NodeCore {
             None => self.on_client(client, &rights, message, now, effects),
             Some(reason) => {
                 let failure = not_done(FailureCode::Forbidden, reason);
-                self.tell(Asker::Client(client.0, client.1), failure.into(), now, effects);
+                self.refuse_client(client, failure, now, effects);
             }
         }
     }
@@ -183,9 +181,8 @@ impl NodeCore {
             consensus.set_incarnation_of(from, incarnation);
         }
         let changes = wishes::changes(all, self.cluster.config.node, consensus.epoch());
-        let mut events = Vec::new();
-        consensus.set_wanted(wishes::steps(all), changes, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        consensus.set_wanted(wishes::steps(all), changes, now.instant, effects);
+        self.on_record_events(now, effects);
     }
 
     /// The latest version of the record that all shards follow. Only the first shard knows it.
@@ -224,7 +221,7 @@ impl NodeCore {
     ) {
         let own = self.shard();
         let Some(number) = self.siblings.gatherings.begin(client, next, own.count()) else {
-            return self.tell(Asker::Client(client.0, client.1), overloaded().into(), now, effects);
+            return self.refuse_client(client, overloaded(), now, effects);
         };
         self.tell_siblings(&Content::Question(number, question.clone()), now, effects);
         self.answer_question(Asker::Shard(own, number), question, now, effects);
@@ -265,7 +262,7 @@ impl NodeCore {
     ) {
         match (to, message) {
             (Asker::Client(connection, request), ClientResponse::Failure(failure)) => {
-                turn!(self, now, effects).refuse(Origin::Client { connection, request }, failure);
+                self.refuse_client((connection, request), failure, now, effects);
             }
             (Asker::Client(connection, request), message) => {
                 effects.push(Effect::ToClient { connection, request, message });

@@ -36,9 +36,8 @@ impl NodeCore {
     /// and reports no version to its peers.
     pub(super) fn follow_unsaved_records(&mut self, now: Now, effects: &mut Effects) {
         while self.cluster.consensus.has_unsaved_record() {
-            let mut events = Vec::new();
-            self.cluster.consensus.on_record_saved(Ok(()), now.instant, effects, &mut events);
-            self.on_record_events(events, now, effects);
+            self.cluster.consensus.on_record_saved(Ok(()), now.instant, effects);
+            self.on_record_events(now, effects);
         }
     }
 

@@ -226,16 +226,17 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let mut events = Vec::new();
         match (task, answer) {
             (CoreTask::Lease, StorageAnswer::Saved(result)) => {
                 self.on_lease_saved(result, now, effects);
             }
             (CoreTask::Vote, StorageAnswer::Saved(result)) => {
-                self.cluster.consensus.on_vote_saved(result, now.instant, effects, &mut events);
+                self.cluster.consensus.on_vote_saved(result, now.instant, effects);
+                self.on_record_events(now, effects);
             }
             (CoreTask::Record, StorageAnswer::Saved(result)) => {
-                self.cluster.consensus.on_record_saved(result, now.instant, effects, &mut events);
+                self.cluster.consensus.on_record_saved(result, now.instant, effects);
+                self.on_record_events(now, effects);
             }
             (CoreTask::Continuity, StorageAnswer::Saved(result)) => {
                 self.on_continuity_saved(&result, now, effects);
@@ -331,7 +332,6 @@ impl NodeCore {
             }
             (task, answer) => unreachable!("storage answered {task:?} with {answer:?}"),
         }
-        self.on_record_events(events, now, effects);
     }
 
     /// Resumes the writes and rounds that wait for a longer lease. If the lease could not be saved, they keep waiting,

@@ -14,28 +14,24 @@ use crate::time::Now;
 impl NodeCore {
     pub(super) fn on_change_tables(
         &mut self,
-        origin: ClientRequestId,
+        from: ClientRequestId,
         change: ChangeTables,
         now: Now,
         effects: &mut Effects,
     ) {
         if let Some(failure) = self.version_refusal(&change.change) {
-            let (connection, request) = origin;
-            let origin = Origin::Client { connection, request };
-            return turn!(self, now, effects).refuse(origin, failure);
+            return self.refuse_client(from, failure, now, effects);
         }
-        let deadline_ms = change.deadline_ms.clamp(1, self.cluster.config.deadline_ms_max);
-        let deadline = now.instant.plus_ms(u64::from(deadline_ms));
-        let (mut events, time) = (Vec::new(), self.corrected_wall(now));
+        let deadline = self.deadline_of_change(change.deadline_ms, now);
+        let time = self.corrected_wall(now);
         self.cluster.consensus.on_change(
-            origin,
+            from,
             (change.change, time),
             deadline,
             now.instant,
             effects,
-            &mut events,
         );
-        self.on_record_events(events, now, effects);
+        self.on_record_events(now, effects);
     }
 
     /// Why a change of the tables must wait until all members are upgraded.
@@ -68,19 +64,14 @@ impl NodeCore {
         if !self.shard().is_whole() {
             return self.wish(|wishes| _ = wishes.steps.set(steps), now, effects);
         }
-        let mut events = Vec::new();
-        self.cluster.consensus.set_own_steps(steps, now.instant, effects, &mut events);
-        self.on_record_events(events, now, effects);
+        self.cluster.consensus.set_own_steps(steps, now.instant, effects);
+        self.on_record_events(now, effects);
     }
 
     /// Handles what the consensus on the cluster record reports: a new record, and the results of table changes, for
     /// which clients wait.
-    pub(super) fn on_record_events(
-        &mut self,
-        events: Vec<RecordEvent<ClientRequestId>>,
-        now: Now,
-        effects: &mut Effects,
-    ) {
+    pub(super) fn on_record_events(&mut self, now: Now, effects: &mut Effects) {
+        let events = self.cluster.consensus.take_events();
         if events.contains(&RecordEvent::NewRecord) {
             self.shard.due.follow(&mut turn!(self, now, effects));
             self.shard.synced_tables.follow(&mut turn!(self, now, effects));

@@ -113,7 +113,7 @@ fn consensus(record: ClusterRecord) -> RecordConsensus<ClientRequestId> {
     let genesis = genesis(record.vnodes.get());
     let state = RecordState { record: Some(record), vote: Vote::default() };
     let mut consensus = RecordConsensus::new(OWN, genesis, state, Random::new(1), Instant(0));
-    consensus.set_votes_as(Some(0), Instant(0), &mut Vec::new(), &mut Vec::new());
+    consensus.set_votes_as(Some(0), Instant(0), &mut Vec::new());
     consensus
 }
 

@@ -130,7 +130,6 @@ impl<O: Clone> RecordConsensus<O> {
         result: Result<(), String>,
         now: crate::time::Instant,
         effects: &mut Effects,
-        events: &mut Vec<super::RecordEvent<O>>,
     ) {
         self.saves_done += 1;
         if let Err(reason) = &result {
@@ -146,6 +145,6 @@ impl<O: Clone> RecordConsensus<O> {
             }
         }
         self.drain_loopback(now, effects);
-        self.work_on_changes(now, effects, events);
+        self.work_on_changes(now, effects);
     }
 }

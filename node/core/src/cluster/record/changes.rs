@@ -22,7 +22,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
-use quoit_ring::layout::Change;
 use quoit_ring::{
     Bucket, ClusterRecord, DatacentersError, Epoch, Quota, QuotaChange, TableAlteration, TableId,
     TableSchema, WallTime,
@@ -127,8 +126,8 @@ impl<O> PendingChange<O> {
 }
 
 impl<O: Clone> RecordConsensus<O> {
-    /// Starts a change of the tables, which comes with the reading of the corrected clock. If the change ends at once, this call adds the result to `events`. Otherwise a later
-    /// call of another function does.
+    /// Starts a change of the tables, which comes with the reading of the corrected clock. If the change ends at once,
+    /// this call reports the result as a [`RecordEvent`]. Otherwise a later call of another function does.
     pub fn on_change(
         &mut self,
         origin: O,
@@ -136,7 +135,6 @@ impl<O: Clone> RecordConsensus<O> {
         deadline: Instant,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         let meaning = match self.changes.len() {
             CHANGES_MAX.. => Err(ChangeResult::Overloaded),
@@ -146,34 +144,13 @@ impl<O: Clone> RecordConsensus<O> {
             Ok(meaning) => {
                 let change = PendingChange { origin, meaning, deadline, is_proposed: false };
                 self.changes.push_back(change);
-                self.work_on_changes(now, effects, events);
+                self.work_on_changes(now, effects);
             }
-            Err(result) => events.push(RecordEvent::Change(origin, result)),
+            Err(result) => self.events.push(RecordEvent::Change(origin, result)),
         }
     }
 
-    /// Starts a change of the members. If the change ends at once, this call adds the result to `events`. Otherwise a later
-    /// call of another function does.
-    pub fn on_change_members(
-        &mut self,
-        origin: O,
-        change: Change,
-        deadline: Instant,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
-        self.on_operator_change(
-            origin,
-            OperatorChange::of_members(change),
-            deadline,
-            now,
-            effects,
-            events,
-        );
-    }
-
-    /// Like [`Self::on_change_members`], for any change by an operator.
+    /// Like [`Self::on_change`], for a change of the members, the access rules or the backups.
     pub(crate) fn on_operator_change(
         &mut self,
         origin: O,
@@ -181,7 +158,6 @@ impl<O: Clone> RecordConsensus<O> {
         deadline: Instant,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         let refused = match self.changes.len() {
             _ if self.current.is_none() => ChangeResult::NoRecord,
@@ -190,14 +166,14 @@ impl<O: Clone> RecordConsensus<O> {
                 let meaning = Meaning::Operator(change);
                 let change = PendingChange { origin, meaning, deadline, is_proposed: false };
                 self.changes.push_back(change);
-                return self.work_on_changes(now, effects, events);
+                return self.work_on_changes(now, effects);
             }
         };
-        events.push(change.end(origin, refused));
+        self.events.push(change.end(origin, refused));
     }
 
     /// Follows the record of a recovered cluster, although no majority of the voters has decided it. The result is
-    /// added to `events` when the record is in force.
+    /// reported when the record is in force.
     pub fn on_recover(
         &mut self,
         origin: O,
@@ -205,7 +181,6 @@ impl<O: Clone> RecordConsensus<O> {
         deadline: Instant,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         let id = RecordId::of(&record);
         // Another node that has followed the record may have sent it before the operator's request arrives.
@@ -219,10 +194,10 @@ impl<O: Clone> RecordConsensus<O> {
                 let change = PendingChange { origin, meaning, deadline, is_proposed: true };
                 self.changes.push_back(change);
                 self.adopt(record, effects);
-                return self.work_on_changes(now, effects, events);
+                return self.work_on_changes(now, effects);
             }
         };
-        events.push(RecordEvent::MembersChange(origin, refused));
+        self.events.push(RecordEvent::MembersChange(origin, refused));
     }
 
     fn current_id(&self) -> RecordId {
@@ -344,12 +319,12 @@ impl<O: Clone> RecordConsensus<O> {
     ///
     /// This must happen with every new record and for every waiting change. [`Self::work_on_changes`] looks only at the
     /// first change, so it would miss a table that is created and dropped while the create waits behind others.
-    pub(super) fn end_decided_changes(&mut self, events: &mut Vec<RecordEvent<O>>) {
+    pub(super) fn end_decided_changes(&mut self) {
         let id = self.current_id();
         let Some(record) = self.current.as_deref() else { return };
         for mut change in std::mem::take(&mut self.changes) {
             match change.follow(record, id) {
-                Some(result) => events.push(change.end(result)),
+                Some(result) => self.events.push(change.end(result)),
                 None => self.changes.push_back(change),
             }
         }
@@ -357,16 +332,11 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// Ends the changes whose deadline has passed and those that the record already contains, and proposes the next
     /// one.
-    pub(super) fn work_on_changes(
-        &mut self,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
-        self.report_new_era(events);
+    pub(super) fn work_on_changes(&mut self, now: Instant, effects: &mut Effects) {
+        self.report_new_era();
         while let Some(at) = self.changes.iter().position(|change| change.deadline <= now) {
             let change = self.changes.remove(at).expect("just found");
-            events.push(change.end(ChangeResult::Unknown));
+            self.events.push(change.end(ChangeResult::Unknown));
         }
         if self.may_propose(now)
             && let Some(record) =
@@ -383,7 +353,7 @@ impl<O: Clone> RecordConsensus<O> {
                 Err(_) if change.is_table_changed(record, self.newest()) => return,
                 Err(result) => {
                     let change = self.changes.pop_front().expect("just seen");
-                    events.push(change.end(result));
+                    self.events.push(change.end(result));
                 }
                 Ok(Some(next)) if self.may_propose(now) => {
                     let change = self.changes.front_mut().expect("just seen");

@@ -11,7 +11,7 @@ use quoit_ring::layout::{Change, Marks};
 use quoit_ring::tracking::TrackingStep;
 use quoit_ring::{ClusterRecord, Epoch, TableId};
 
-use super::{RecordConsensus, RecordEvent};
+use super::RecordConsensus;
 use crate::event::Effects;
 use crate::time::Instant;
 
@@ -53,15 +53,9 @@ impl WantedSteps {
 }
 
 impl<O: Clone> RecordConsensus<O> {
-    pub(crate) fn set_own_steps(
-        &mut self,
-        steps: OwnSteps,
-        now: Instant,
-        effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
-    ) {
+    pub(crate) fn set_own_steps(&mut self, steps: OwnSteps, now: Instant, effects: &mut Effects) {
         if self.own_steps.set(steps) {
-            self.work_on_changes(now, effects, events);
+            self.work_on_changes(now, effects);
         }
     }
 
@@ -72,10 +66,9 @@ impl<O: Clone> RecordConsensus<O> {
         changes: Vec<Change>,
         now: Instant,
         effects: &mut Effects,
-        events: &mut Vec<RecordEvent<O>>,
     ) {
         self.own_steps = steps;
-        self.set_own_changes(changes, now, effects, events);
+        self.set_own_changes(changes, now, effects);
     }
 
     /// The next record with the wanted steps; `None` if no step has an effect, or if this node may have lost data.

@@ -54,9 +54,9 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     /// Reports that a new era is needed, unless the node knows that.
-    pub(super) fn report_new_era(&self, events: &mut Vec<RecordEvent<O>>) {
+    pub(super) fn report_new_era(&mut self) {
         if self.after_era.as_ref().is_some_and(|waiting| waiting.incarnation.is_none()) {
-            events.push(RecordEvent::NewEra);
+            self.events.push(RecordEvent::NewEra);
         }
     }
 

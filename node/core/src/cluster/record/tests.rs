@@ -3,21 +3,17 @@
 use quoit_protocol::TableChange;
 use quoit_ring::layout::{Staged, apply};
 use quoit_ring::{
-    ClusterId, Level, Member, Table, TableAlteration, TableId, TableOptions, VnodeCount, Zone,
+    ClusterId, Level, Member, Table, TableAlteration, TableId, TableOptions, VnodeCount,
 };
 
 use super::*;
 use crate::messages::peer::{Accept, Accepted, Prepare, Promise};
+use crate::turn::bench::member;
 
 type Voter = RecordConsensus<u32>;
+type RecordEvents = Vec<RecordEvent<u32>>;
 
 fn genesis() -> Genesis {
-    let member = |id| Member {
-        id: NodeId(id),
-        address: std::net::SocketAddr::from(([127, 0, 0, 1], 7_000)),
-        zone: Zone { datacenter: "d".to_owned(), rack: format!("r{id}") },
-        capacity: 1,
-    };
     Genesis {
         cluster: ClusterId(7),
         vnodes: VnodeCount::new(2).expect("a power of two"),
@@ -34,13 +30,26 @@ fn voter(node: u64, seed: u64) -> Voter {
 
 fn vote_as(voter: &mut Voter, incarnation: u64) -> Effects {
     let mut effects = Effects::new();
-    voter.set_votes_as(Some(incarnation), Instant(0), &mut effects, &mut Vec::new());
+    voter.set_votes_as(Some(incarnation), Instant(0), &mut effects);
     effects
 }
 
 /// A voter that does not know yet whether its node has lost data, and so does not vote.
 fn new_voter(node: u64, seed: u64) -> Voter {
     Voter::new(NodeId(node), genesis(), RecordState::default(), Random::new(seed), Instant(0))
+}
+
+/// n1, which follows this record and votes.
+fn voter_with(record: &ClusterRecord) -> Voter {
+    let mut voter = new_voter_with(record);
+    vote_as(&mut voter, 0);
+    voter
+}
+
+/// n1, which follows this record and does not vote yet.
+fn new_voter_with(record: &ClusterRecord) -> Voter {
+    let state = RecordState { record: Some(record.clone()), vote: Vote::default() };
+    Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0))
 }
 
 fn record(ring_key: u64) -> ClusterRecord {
@@ -61,14 +70,26 @@ fn ballot(round: u64, node: u64) -> crate::messages::peer::Ballot {
 
 fn deliver(voter: &mut Voter, from: u64, message: impl Into<PeerMessage>) -> Effects {
     let mut effects = Effects::new();
-    voter.on_message(NodeId(from), 0, message.into(), Instant(0), &mut effects, &mut Vec::new());
+    voter.on_message(NodeId(from), 0, message.into(), Instant(0), &mut effects);
     effects
 }
 
 fn save(voter: &mut Voter, result: Result<(), String>) -> Vec<PeerMessage> {
     let mut effects = Effects::new();
-    voter.on_vote_saved(result, Instant(0), &mut effects, &mut Vec::new());
+    voter.on_vote_saved(result, Instant(0), &mut effects);
     messages(effects)
+}
+
+/// Tells the voter of a decided record, and saves the record.
+fn follow(voter: &mut Voter, record: &ClusterRecord) -> (Vec<PeerMessage>, RecordEvents) {
+    deliver(voter, 2, Box::new(Decided { record: record.clone() }));
+    save_record(voter)
+}
+
+fn save_record(voter: &mut Voter) -> (Vec<PeerMessage>, RecordEvents) {
+    let mut effects = Effects::new();
+    voter.on_record_saved(Ok(()), Instant(0), &mut effects);
+    (messages(effects), voter.take_events())
 }
 
 fn messages(effects: Effects) -> Vec<PeerMessage> {
@@ -148,7 +169,7 @@ fn a_vote_that_cannot_be_saved_is_not_sent_until_it_is_saved() {
 fn proposer(seed: u64) -> (Voter, crate::messages::peer::Ballot) {
     let mut proposer = voter(1, seed);
     let mut effects = Effects::new();
-    proposer.on_deadline(Instant(0).plus_ms(5_000), &mut effects, &mut Vec::new());
+    proposer.on_deadline(Instant(0).plus_ms(5_000), &mut effects);
     let prepares = messages(effects);
     let Some(PeerMessage::Prepare(prepare)) = prepares.first() else { panic!("{prepares:?}") };
     assert_eq!(prepares.len(), 2, "the third voter is itself");
@@ -201,8 +222,7 @@ fn two_attempts_never_share_a_ballot_even_after_a_restart() {
 
 #[test]
 fn a_node_that_is_behind_gets_the_record_and_does_not_vote() {
-    let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-    let mut ahead = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
+    let mut ahead = new_voter_with(&record(1));
     let decided: PeerMessage = Box::new(Decided { record: record(1) }).into();
     let sent = messages(deliver(&mut ahead, 2, prepare(9, 2)));
     assert_eq!(sent, std::slice::from_ref(&decided));
@@ -212,8 +232,7 @@ fn a_node_that_is_behind_gets_the_record_and_does_not_vote() {
     let effects = deliver(&mut behind, 1, decided);
     assert!(matches!(effects[..], [Effect::ToStorage { tag: Tag::Core(CoreTask::Record), .. }]));
     assert_eq!(behind.epoch(), Epoch(0), "the record is not durable yet");
-    let mut effects = Effects::new();
-    behind.on_record_saved(Ok(()), Instant(0), &mut effects, &mut Vec::new());
+    save_record(&mut behind);
     assert_eq!(behind.epoch(), Epoch(1));
 }
 
@@ -223,8 +242,7 @@ fn a_voter_that_lost_its_votes_waits_for_a_record_that_names_its_incarnation() {
     assert_eq!(vote_as(&mut first, 9), []);
     assert_eq!(deliver(&mut first, 2, prepare(5, 2)), [], "it may have voted on the first record");
 
-    let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-    let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
+    let mut voter = new_voter_with(&record(1));
     let asked = messages(vote_as(&mut voter, 9));
     assert!(
         matches!(&asked[..], [PeerMessage::Prepare(a), PeerMessage::Prepare(_)] if a.epoch == Epoch(2)),
@@ -234,8 +252,8 @@ fn a_voter_that_lost_its_votes_waits_for_a_record_that_names_its_incarnation() {
     assert_eq!(deliver(&mut voter, 2, later(2)), []);
     let mut follow = |record: &ClusterRecord| {
         deliver(&mut voter, 2, Box::new(Decided { record: record.clone() }));
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
-        voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
+        let mut effects = Effects::new();
+        voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         deliver(&mut voter, 2, later(record.epoch.0 + 1));
         (messages(effects).len(), save(&mut voter, Ok(())).len())
     };
@@ -258,7 +276,7 @@ fn a_member_with_a_new_address_proposes_it_once_its_start_is_confirmed() {
     genesis.members[0].address = there;
     let mut moved = Voter::new(NodeId(1), genesis, state, Random::new(1), Instant(0));
     let mut effects = Effects::new();
-    moved.on_deadline(Instant(0).plus_ms(5_000), &mut effects, &mut Vec::new());
+    moved.on_deadline(Instant(0).plus_ms(5_000), &mut effects);
     assert_eq!(effects, [], "the disk may be an old copy");
     let asked = messages(vote_as(&mut moved, 0));
     let Some(PeerMessage::Prepare(prepare)) = asked.first() else { panic!("{asked:?}") };
@@ -271,23 +289,18 @@ fn a_member_with_a_new_address_proposes_it_once_its_start_is_confirmed() {
         Box::new(Accept { ballot: prepare.ballot, record: next.clone() }).into();
     assert!(messages(deliver(&mut moved, 3, Box::new(promise))).contains(&accept));
     // The record has the new address, so there is nothing left to propose.
-    deliver(&mut moved, 2, Box::new(Decided { record: next }));
-    let mut effects = Effects::new();
-    moved.on_record_saved(Ok(()), Instant(0), &mut effects, &mut Vec::new());
-    assert_eq!(messages(effects), []);
+    assert_eq!(follow(&mut moved, &next).0, []);
 }
 
 #[test]
 fn a_node_proposes_the_changes_that_it_wants_until_a_record_has_them() {
-    let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-    let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
-    vote_as(&mut voter, 0);
+    let mut voter = voter_with(&record(1));
     let joining = Member { id: NodeId(4), ..genesis().members[0].clone() };
     let join = Change::Stage(vec![Staged::Join(joining)]);
     let next = apply(&record(1), &join).expect("a valid change");
     let invalid = Change::Depart(NodeId(2));
     let mut effects = Effects::new();
-    voter.set_own_changes(vec![join, invalid], Instant(0), &mut effects, &mut Vec::new());
+    voter.set_own_changes(vec![join, invalid], Instant(0), &mut effects);
     let asked = messages(effects);
     let Some(PeerMessage::Prepare(prepare)) = asked.first() else { panic!("{asked:?}") };
     let promise = Promise { epoch: Epoch(2), ballot: prepare.ballot, accepted: None };
@@ -295,16 +308,12 @@ fn a_node_proposes_the_changes_that_it_wants_until_a_record_has_them() {
     let accept: PeerMessage =
         Box::new(Accept { ballot: prepare.ballot, record: next.clone() }).into();
     assert!(messages(deliver(&mut voter, 3, Box::new(promise))).contains(&accept));
-    deliver(&mut voter, 2, Box::new(Decided { record: next }));
-    let mut effects = Effects::new();
-    voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut Vec::new());
-    assert_eq!(messages(effects), []);
+    assert_eq!(follow(&mut voter, &next).0, []);
 }
 
 #[test]
 fn a_second_record_of_a_decided_version_is_rejected() {
-    let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-    let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
+    let mut voter = new_voter_with(&record(1));
     let effects = deliver(&mut voter, 2, Box::new(Decided { record: record(2) }));
     assert!(matches!(effects[..], [Effect::Note(_)]));
     assert_eq!(voter.current(), Some(&record(1)));
@@ -314,41 +323,31 @@ fn a_second_record_of_a_decided_version_is_rejected() {
     assert_eq!(deliver(&mut voter, 2, Box::new(Decided { record: foreign })), []);
 }
 
-/// A voter with a record, a vote and a requested change, and the messages with which it has begun to propose this
-/// change.
-fn with_change(change: TableChange, deadline: Instant) -> (Voter, Vec<PeerMessage>) {
-    let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-    let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
-    vote_as(&mut voter, 0);
-    let (mut effects, mut events) = (Effects::new(), Vec::new());
-    voter.on_change(
-        7,
-        (change, quoit_ring::WallTime(0)),
-        deadline,
-        Instant(0),
-        &mut effects,
-        &mut events,
-    );
-    assert_eq!(events, []);
-    (voter, messages(effects))
+/// Requests a change of the tables, with a deadline of 500 ms.
+fn change_tables(voter: &mut Voter, change: TableChange) -> Effects {
+    let mut effects = Effects::new();
+    let deadline = Instant(0).plus_ms(500);
+    voter.on_change(7, (change, quoit_ring::WallTime(0)), deadline, Instant(0), &mut effects);
+    effects
 }
 
 #[test]
 fn voters_are_not_asked_to_accept_a_change_after_its_deadline() {
     let create = TableChange::Create { name: "t".to_owned(), options: TableOptions::default() };
     for (late_ms, accepts) in [(0, 2), (1, 0)] {
-        let deadline = Instant(0).plus_ms(500);
-        let (mut voter, prepares) = with_change(create.clone(), deadline);
+        let mut voter = voter_with(&record(1));
+        let prepares = messages(change_tables(&mut voter, create.clone()));
+        assert_eq!(voter.take_events(), []);
         let Some(PeerMessage::Prepare(prepare)) = prepares.first() else { panic!("{prepares:?}") };
         let promise = Promise { epoch: Epoch(2), ballot: prepare.ballot, accepted: None };
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
+        let mut effects = Effects::new();
         for from in [2, 3] {
             let now = Instant(0).plus_ms(499 + late_ms);
             let promise = Box::new(promise.clone()).into();
-            voter.on_message(NodeId(from), 0, promise, now, &mut effects, &mut events);
+            voter.on_message(NodeId(from), 0, promise, now, &mut effects);
         }
         let ended = [RecordEvent::Change(7, ChangeResult::Unknown)];
-        assert_eq!(events, if late_ms == 0 { &[][..] } else { &ended[..] });
+        assert_eq!(voter.take_events(), if late_ms == 0 { &[][..] } else { &ended[..] });
         let sent = messages(effects);
         assert_eq!(sent.len(), accepts, "{sent:?}");
     }
@@ -370,26 +369,16 @@ fn a_change_waits_for_the_record_of_its_table_and_leaves_a_later_table_alone() {
         TableChange::Drop { name: "t".to_owned() },
         TableChange::Alter { name: "t".to_owned(), alteration },
     ] {
-        let state = RecordState { record: Some(record(1)), vote: Vote::default() };
-        let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
-        vote_as(&mut voter, 0);
+        let mut voter = voter_with(&record(1));
         // This record is decided, but still being saved.
         deliver(&mut voter, 2, Box::new(Decided { record: with_tables(2, &[table(1, "t")]) }));
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
-        let deadline = Instant(0).plus_ms(500);
-        voter.on_change(
-            7,
-            (change, quoit_ring::WallTime(0)),
-            deadline,
-            Instant(0),
-            &mut effects,
-            &mut events,
-        );
-        assert_eq!((events.len(), effects.len()), (0, 0), "the change waits");
+        let mut effects = change_tables(&mut voter, change);
+        assert_eq!((voter.take_events().len(), effects.len()), (0, 0), "the change waits");
         deliver(&mut voter, 2, Box::new(Decided { record: with_tables(3, &[table(2, "t")]) }));
-        voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
-        voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
+        voter.on_record_saved(Ok(()), Instant(0), &mut effects);
+        voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         let replaced = RecordEvent::Change(7, ChangeResult::Replaced { may_be_done: false });
+        let events = voter.take_events();
         assert!(events.contains(&replaced), "{events:?}");
     }
 }
@@ -407,21 +396,11 @@ fn a_change_is_not_called_done_by_a_record_that_a_decided_one_undoes() {
         (dropped, TableChange::Create { name: "t".to_owned(), options: TableOptions::default() }),
         (altered, TableChange::Alter { name: "t".to_owned(), alteration }),
     ] {
-        let state = RecordState { record: Some(with_table.clone()), vote: Vote::default() };
-        let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
-        vote_as(&mut voter, 0);
+        let mut voter = voter_with(&with_table);
         deliver(&mut voter, 2, Box::new(Decided { record: decided }));
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
-        voter.on_change(
-            7,
-            (change, quoit_ring::WallTime(0)),
-            Instant(0).plus_ms(500),
-            Instant(0),
-            &mut effects,
-            &mut events,
-        );
-        assert_eq!(events, [], "the decided record is still being saved");
-        voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
+        let mut effects = change_tables(&mut voter, change);
+        assert_eq!(voter.take_events(), [], "the decided record is still being saved");
+        voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         let sent = messages(effects);
         assert!(sent.iter().any(|it| matches!(it, PeerMessage::Prepare(_))), "{sent:?}");
     }

@@ -5,16 +5,6 @@ use quoit_ring::layout::{Layout, Move, Plan, PlannedMove, Rejected, recover};
 
 use super::*;
 
-type RecordEvents = Vec<RecordEvent<u32>>;
-
-/// n1, which follows this record and votes.
-fn voter_with(record: &ClusterRecord) -> Voter {
-    let state = RecordState { record: Some(record.clone()), vote: Vote::default() };
-    let mut voter = Voter::new(NodeId(1), genesis(), state, Random::new(1), Instant(0));
-    vote_as(&mut voter, 0);
-    voter
-}
-
 fn joining(id: u64) -> Staged {
     Staged::Join(Member { id: NodeId(id), ..genesis().members[0].clone() })
 }
@@ -33,37 +23,16 @@ fn as_version(record: &ClusterRecord, epoch: u64) -> ClusterRecord {
 }
 
 fn change(voter: &mut Voter, change: Change) -> (Vec<PeerMessage>, RecordEvents) {
-    let (mut effects, mut events) = (Effects::new(), Vec::new());
+    let mut effects = Effects::new();
     let deadline = Instant(0).plus_ms(500);
-    voter.on_change_members(7, change, deadline, Instant(0), &mut effects, &mut events);
-    (messages(effects), events)
+    let change = OperatorChange::of_members(change);
+    voter.on_operator_change(7, change, deadline, Instant(0), &mut effects);
+    (messages(effects), voter.take_events())
 }
 
 fn create(voter: &mut Voter) -> (Vec<PeerMessage>, RecordEvents) {
-    let (mut effects, mut events) = (Effects::new(), Vec::new());
     let create = TableChange::Create { name: "t".to_owned(), options: TableOptions::default() };
-    let deadline = Instant(0).plus_ms(500);
-    voter.on_change(
-        7,
-        (create, quoit_ring::WallTime(0)),
-        deadline,
-        Instant(0),
-        &mut effects,
-        &mut events,
-    );
-    (messages(effects), events)
-}
-
-/// Tells the voter of a decided record, and saves the record.
-fn follow(voter: &mut Voter, record: &ClusterRecord) -> (Vec<PeerMessage>, RecordEvents) {
-    deliver(voter, 2, Box::new(Decided { record: record.clone() }));
-    save_record(voter)
-}
-
-fn save_record(voter: &mut Voter) -> (Vec<PeerMessage>, RecordEvents) {
-    let (mut effects, mut events) = (Effects::new(), Vec::new());
-    voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
-    (messages(effects), events)
+    (messages(change_tables(voter, create)), voter.take_events())
 }
 
 /// The record that the other voters are asked to accept, once they have given the promises that were asked for.
@@ -145,10 +114,10 @@ fn an_impossible_change_of_members_is_refused_with_the_reason() {
 fn a_node_that_has_lost_data_withdraws_the_changes_that_it_wanted() {
     let mut voter = voter_with(&record(1));
     let mut effects = Effects::new();
-    voter.set_own_changes(vec![join(4)], Instant(0), &mut effects, &mut Vec::new());
+    voter.set_own_changes(vec![join(4)], Instant(0), &mut effects);
     let asked = messages(effects);
     let Some(PeerMessage::Prepare(prepare)) = asked.first() else { panic!("{asked:?}") };
-    voter.set_votes_as(None, Instant(0), &mut Effects::new(), &mut Vec::new());
+    voter.set_votes_as(None, Instant(0), &mut Effects::new());
     for from in [2, 3] {
         let promise = Promise { epoch: prepare.epoch, ballot: prepare.ballot, accepted: None };
         assert_eq!(messages(deliver(&mut voter, from, Box::new(promise))), []);
@@ -172,7 +141,7 @@ fn a_node_does_not_begin_a_move_that_has_another_learner_now() {
     let it = PlannedMove { vnode, seat: 0, to: NodeId(4) };
     let enter = Change::Enter(vec![(it, before.configuration(vnode))]);
     let mut effects = Effects::new();
-    voter.set_own_changes(vec![enter], Instant(0), &mut effects, &mut Vec::new());
+    voter.set_own_changes(vec![enter], Instant(0), &mut effects);
     assert_eq!(messages(effects).len(), 2);
     // The new learner would become an owner without data.
     let (asked, _) = follow(&mut voter, &moving_to(2, 4));
@@ -216,7 +185,7 @@ fn a_voter_finishes_the_version_that_it_has_accepted_if_the_proposer_is_gone() {
     for mut voter in [voter, restarted] {
         let due = voter.next_deadline().expect("it waits for the decision");
         let mut effects = Effects::new();
-        voter.on_deadline(due, &mut effects, &mut Vec::new());
+        voter.on_deadline(due, &mut effects);
         let accept = proposed(&mut voter, &messages(effects));
         assert_eq!((accept.ballot.round, &accept.record), (6, &next));
         follow(&mut voter, &next);
@@ -232,7 +201,7 @@ fn a_voter_finishes_the_first_change_of_members_too() {
     save(&mut voter, Ok(()));
     let due = voter.next_deadline().expect("it waits for the decision");
     let mut effects = Effects::new();
-    voter.on_deadline(due, &mut effects, &mut Vec::new());
+    voter.on_deadline(due, &mut effects);
     assert_eq!(proposed(&mut voter, &messages(effects)).record, next);
 }
 
@@ -282,10 +251,10 @@ fn a_recovered_record_waits_for_a_new_era_if_this_node_has_followed_lost_version
     let second = recover(&as_version(&first, first.epoch.0 + 5), &[], &[]);
     for recovered in [first, second.expect("others are left")] {
         let mut voter = voter_with(&as_version(&base, base.epoch.0 + 1));
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
+        let mut effects = Effects::new();
         let decided = Box::new(Decided { record: recovered.clone() }).into();
-        voter.on_message(NodeId(2), 0, decided, Instant(0), &mut effects, &mut events);
-        assert_eq!((effects.len(), &events[..]), (0, &[RecordEvent::NewEra][..]));
+        voter.on_message(NodeId(2), 0, decided, Instant(0), &mut effects);
+        assert_eq!((effects.len(), voter.take_events()), (0, vec![RecordEvent::NewEra]));
         voter.on_new_era_expected(5);
         assert!(!is_record_saved(&vote_as(&mut voter, 4)), "that was before the new era");
         assert!(is_record_saved(&vote_as(&mut voter, 5)));
@@ -300,14 +269,14 @@ fn a_recovered_record_is_followed_at_once_by_a_node_that_has_lost_nothing() {
     let recovered = recover(&base, &[NodeId(3)], &[]).expect("others are left");
     let mut voter = voter_with(&base);
     let mut ask = |record: &ClusterRecord| {
-        let (mut effects, mut events) = (Effects::new(), Vec::new());
+        let mut effects = Effects::new();
         let deadline = Instant(0).plus_ms(500);
         let record = record.clone();
-        voter.on_recover(7, record, deadline, Instant(0), &mut effects, &mut events);
+        voter.on_recover(7, record, deadline, Instant(0), &mut effects);
         if is_record_saved(&effects) {
-            voter.on_record_saved(Ok(()), Instant(0), &mut effects, &mut events);
+            voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         }
-        events
+        voter.take_events()
     };
     let without_recovery = as_version(&after(&base, &join(4)), 9);
     let foreign = ClusterRecord { cluster: ClusterId(8), ..recovered.clone() };
@@ -330,9 +299,10 @@ fn a_recovered_record_that_a_peer_has_sent_first_is_followed_all_the_same() {
     let mut voter = voter_with(&record(1));
     let recovered = recover(&record(1), &[NodeId(3)], &[]).expect("two members are left");
     deliver(&mut voter, 2, Box::new(Decided { record: recovered.clone() }));
-    let (mut effects, mut events) = (Effects::new(), Vec::new());
+    let mut effects = Effects::new();
     let deadline = Instant(0).plus_ms(500);
-    voter.on_recover(7, recovered, deadline, Instant(0), &mut effects, &mut events);
+    voter.on_recover(7, recovered, deadline, Instant(0), &mut effects);
+    let events = voter.take_events();
     assert_eq!((is_record_saved(&effects), &events), (false, &Vec::new()), "it is being saved");
     let (_, events) = save_record(&mut voter);
     assert_eq!(events, [RecordEvent::NewRecord, ended(ChangeResult::Done)]);
