@@ -26,8 +26,8 @@ mod transactions;
 mod volumes;
 mod wide;
 
+use quoit_core::random::Random;
 use quoit_ring::{ConflictPolicy, ShardCount, TableAlteration};
-use serde::{Deserialize, Serialize};
 
 pub use faults::{Fault, PlannedFault};
 pub use items::{ItemOperation, Items};
@@ -46,8 +46,8 @@ pub use volumes::{VolumeAction, VolumeOperation, Volumes};
 
 pub use crate::workloads::Action;
 
-/// Everything that is planned for one run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+/// Everything that is planned for one run. The default has no cluster, and cannot be played.
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Schedule {
     /// The seed of all random streams.
     pub seed: u64,
@@ -70,43 +70,34 @@ pub struct Schedule {
     /// The faults, ascending by time.
     pub faults: Vec<PlannedFault>,
     /// Changes of tables while clients use them, ascending by time.
-    #[serde(default)]
     pub changes: Vec<PlannedChange>,
     /// Changes of the cluster's members.
-    #[serde(default)]
     pub membership: Membership,
     /// Levels of conditional puts: client `i` uses `handles[i % handles.len()]`. If the list is
     /// empty, all clients use the levels of the table.
-    #[serde(default)]
     pub handles: Vec<Handle>,
     /// Time from the start of the world to the end of the digests' current time bucket, in
     /// milliseconds. Floors rise to the ends of buckets only, so this decides when the first
     /// deletions can be garbage-collected.
-    #[serde(default = "bucket_ends_ms")]
     pub bucket_ends_ms: u64,
     /// Time limits that the checkers apply.
-    #[serde(default)]
     pub bounds: Bounds,
     /// Whether machines start one after the other, with slow links, until the cluster is formed.
-    #[serde(default)]
     pub forms_slowly: bool,
     /// Interval between syncs of the commit log in milliseconds, as with `durability = "periodic"`;
     /// 0 if every commit is synced.
-    #[serde(default)]
     pub periodic_ms: u64,
     /// Whether the faults may destroy more than replication can replace. The checkers then do not
     /// judge missing data.
     pub expects_loss: bool,
     /// The datacenters of the machines, if they count separately; `None` if all machines are in one.
-    #[serde(default)]
     pub datacenters: Option<Datacenters>,
     /// Features that the other fields do not depend on.
-    #[serde(default)]
     pub extras: Extras,
 }
 
 /// Features that are laid over a schedule.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Extras {
     /// When an administrator revokes a certificate, in milliseconds after the start of the load.
     pub revocations_ms: Vec<u64>,
@@ -116,37 +107,26 @@ pub struct Extras {
     /// The time to live that additions name, in milliseconds. It must outlast the run: the checkers need all additions.
     pub counter_ttl_ms: Option<u64>,
     /// A further table, which has a schema, with its own operations.
-    #[serde(default)]
     pub items: Option<Items>,
     /// Feeds and indexes, with their watchers and queries.
-    #[serde(default)]
     pub tracking: Option<Tracking>,
     /// Transactions, and single operations on their keys.
-    #[serde(default)]
     pub transactions: Option<Transactions>,
     /// Several shards in each node.
-    #[serde(default)]
     pub shards: Option<Shards>,
     /// A bucket and an ordered table, with their own operations.
-    #[serde(default)]
     pub objects: Option<Objects>,
     /// The volumes.
-    #[serde(default)]
     pub volumes: Option<Volumes>,
     /// The rate of a table whose clients offer much more, in units a second.
-    #[serde(default)]
     pub tenant_rate: Option<u64>,
     /// The other tables that get a quota.
-    #[serde(default)]
     pub limited: Vec<PlannedTable>,
     /// Whether the nodes' jobs do all background work. Otherwise they run only for a table with a schema.
-    #[serde(default)]
     pub has_jobs: bool,
     /// Whether nodes are paused in the middle of their jobs.
-    #[serde(default)]
     pub pauses_jobs: bool,
     /// Whether a program goes to the limits of items, indexes and transactions, in a table of its own.
-    #[serde(default)]
     pub has_limits: bool,
 }
 
@@ -161,7 +141,7 @@ impl Extras {
 }
 
 /// The numbers of shards in a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shards {
     /// The number before the load.
     pub first: ShardCount,
@@ -169,16 +149,12 @@ pub struct Shards {
     pub split: Option<(u64, ShardCount)>,
 }
 
-/// Default of [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a
+/// Usual [`Schedule::bucket_ends_ms`]: early enough for floors to rise during a run of half a
 /// minute.
 pub const BUCKET_ENDS_MS: u64 = 5_000;
 
-fn bucket_ends_ms() -> u64 {
-    BUCKET_ENDS_MS
-}
-
 /// Time limits for the checkers; `None` if the clocks and faults of the run permit no such limit.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Bounds {
     /// Maximum difference between the time to live of a value and the time at which it actually
     /// expires, in milliseconds.
@@ -188,15 +164,13 @@ pub struct Bounds {
     pub settles_within_ms: Option<u64>,
     /// Maximum time by which a value of a `register` table expires early, in milliseconds. With `None`,
     /// `expiry_error_ms` holds.
-    #[serde(default)]
     pub register_early_ms: Option<u64>,
     /// Whether the run ends with a quiet period, in which requests must succeed.
-    #[serde(default)]
     pub judges_quiet_period: bool,
 }
 
 /// Read and write level of a client's table handle.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Handle {
     /// R.
     pub read: u8,
@@ -205,7 +179,7 @@ pub struct Handle {
 }
 
 /// A planned change of a table.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct PlannedChange {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -218,7 +192,7 @@ pub struct PlannedChange {
 }
 
 /// Kinds of changes of a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TableAction {
     /// Creates the table, possibly again after a drop.
     Create,
@@ -229,7 +203,7 @@ pub enum TableAction {
 }
 
 /// Clocks and disk speed of one machine.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Machine {
     /// Error of the wall clock, in milliseconds.
     pub offset_ms: i64,
@@ -242,7 +216,7 @@ pub struct Machine {
 }
 
 /// Delay and loss of messages between machines.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Network {
     /// Minimum delay of a message, in microseconds.
     pub delay_us_min: u64,
@@ -254,7 +228,7 @@ pub struct Network {
 }
 
 /// Options of a table.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Table {
     /// The conflict policy.
     pub policy: ConflictPolicy,
@@ -267,13 +241,12 @@ pub struct Table {
     /// Default time to live of values, in milliseconds.
     pub ttl_ms: Option<u64>,
     /// Whether quorums are sloppy: fallbacks count for missing primaries.
-    #[serde(default)]
     pub sloppy: bool,
 }
 
 impl Table {
     /// A strict table whose R and W are the majority.
-    pub(crate) fn majorities(policy: ConflictPolicy, replication: u8) -> Self {
+    pub fn majorities(policy: ConflictPolicy, replication: u8) -> Self {
         let majority = replication / 2 + 1;
         Self { policy, replication, read: majority, write: majority, ttl_ms: None, sloppy: false }
     }
@@ -302,7 +275,7 @@ impl Table {
 
 /// Limits of the nodes. The swarm sets some of them very low, so that rarely executed branches run
 /// often ("buggify" in FoundationDB).
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Rarities {
     /// Maximum number of operations that a node coordinates at the same time.
     pub operations_max: u32,
@@ -323,27 +296,17 @@ pub struct Rarities {
     /// Maximum number of requests in one batch of the storage thread.
     pub batch_requests_max: u32,
     /// Interval between exchanges of two replicas (anti-entropy); 0 turns exchanges off.
-    #[serde(default)]
     pub repair_interval_ms: u64,
     /// Minimum distance of settled time from the current time.
-    #[serde(default)]
     pub settle_behind_ms: u64,
     /// Period in which the scrub verifies all stored data; 0 turns the scrub off.
-    #[serde(default)]
     pub scrub_period_ms: u64,
     /// Maximum size of all stored hints, in bytes; 0 if no hints are stored.
-    #[serde(default)]
     pub hint_bytes_max: u64,
     /// Maximum age of a hint.
-    #[serde(default)]
     pub hint_age_ms_max: u64,
     /// Maximum size of a message with a sibling set and its values, in bytes.
-    #[serde(default = "message_bytes_max")]
     pub message_bytes_max: u64,
-}
-
-fn message_bytes_max() -> u64 {
-    quoit_core::coordinator::SET_BYTES_MAX as u64
 }
 
 impl Default for Rarities {
@@ -363,13 +326,13 @@ impl Default for Rarities {
             scrub_period_ms: 7 * 86_400_000,
             hint_bytes_max: 1 << 20,
             hint_age_ms_max: 12 * 3_600_000,
-            message_bytes_max: message_bytes_max(),
+            message_bytes_max: quoit_core::coordinator::SET_BYTES_MAX as u64,
         }
     }
 }
 
 /// An operation that a client is going to make.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -431,6 +394,18 @@ impl Schedule {
     /// Adds a fault.
     fn plan_fault(&mut self, at_ms: u64, fault: Fault) {
         self.faults.push(PlannedFault { at_ms, fault });
+    }
+
+    /// Removes the faults that permanently change or remove stored data.
+    fn spare_stored_data(&mut self) {
+        self.faults.retain(|planned| !planned.fault.lasts_on_disk());
+    }
+
+    /// Adds machines until there are at least `count`.
+    fn grow_to(&mut self, count: usize, random: &mut Random) {
+        while self.machines.len() < count {
+            self.machines.push(cluster::draw_machine(false, random));
+        }
     }
 
     /// Makes all other nodes believe for a while that a node is dead.

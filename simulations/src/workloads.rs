@@ -16,11 +16,10 @@ pub mod transactions;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_core::random::Random;
 use quoit_protocol::Key;
-use serde::{Deserialize, Serialize};
 
 /// Kinds of operations. "The last context" is the context that this client last received for the
 /// key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Reads the key.
     Get,

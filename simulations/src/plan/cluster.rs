@@ -36,8 +36,7 @@ pub(super) fn draw_tables(nodes: u64, random: &mut Random) -> Vec<Table> {
 
 /// The tables of runs that measure speed.
 pub(super) fn measured_tables() -> Vec<Table> {
-    let table =
-        |policy| Table { policy, replication: 3, read: 2, write: 2, ttl_ms: None, sloppy: false };
+    let table = |policy| Table::majorities(policy, 3);
     vec![table(ConflictPolicy::Latest), table(ConflictPolicy::Siblings)]
 }
 

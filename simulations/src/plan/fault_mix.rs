@@ -2,7 +2,7 @@
 
 use quoit_core::random::Random;
 
-use super::{Fault, PlannedFault, Schedule, narrow, stream};
+use super::{Fault, Schedule, narrow, stream};
 
 /// Draws faults for `length_ms`. Each run uses about a third of the kinds of faults.
 pub(super) fn draw_faults(schedule: &mut Schedule, length_ms: u64) {
@@ -21,7 +21,7 @@ pub(super) fn draw_faults(schedule: &mut Schedule, length_ms: u64) {
         }
         let kind = kinds[random.below(kinds.len() as u64) as usize];
         if let Some(fault) = draw_fault(kind, damaged, schedule, &mut random) {
-            schedule.faults.push(PlannedFault { at_ms, fault });
+            schedule.plan_fault(at_ms, fault);
         }
     }
 }

@@ -1,14 +1,12 @@
 //! The faults of a run: what can go wrong, when, and for how long.
 
-use serde::{Deserialize, Serialize};
-
 /// Minimum age of a disk copy that replaces a disk, in milliseconds. Nodes tell each other every
 /// few seconds what their disks hold, and store what they hear. A younger copy may contain
 /// everything that the others remember, so no node could tell that the disk was replaced.
 pub(super) const COPY_AGE_MS_MIN: u64 = 13_000;
 
 /// A fault and the time at which it begins.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct PlannedFault {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -17,7 +15,7 @@ pub struct PlannedFault {
 }
 
 /// A fault. Nodes are numbered from 0 here. Faults with `for_ms` end after that time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the comments of the variants explain the fields")]
 pub enum Fault {
     /// The process ends and starts again later. With `power`, the machine also loses data that was

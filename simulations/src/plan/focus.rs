@@ -2,7 +2,7 @@
 //! The remainder of the seed selects them (see [`super::swarm`]).
 
 use super::faults::COPY_AGE_MS_MIN;
-use super::{Action, Fault, PlannedFault, Schedule, narrow, stream};
+use super::{Action, Fault, Schedule, narrow, stream};
 use crate::workloads::Workload;
 
 /// Wipes the disks of several machines, one after the other, or replaces one disk by an older copy.
@@ -19,25 +19,24 @@ pub(super) fn plan_disk_losses(schedule: &mut Schedule, length_ms: u64) {
         table.read = table.read.max(table.replication - table.write + 1);
     }
     schedule.rarities.repair_interval_ms = 300 + random.below(3_000);
-    let mut losses = Vec::new();
     if length_ms > COPY_AGE_MS_MIN + 2_000 && random.below(2) == 0 {
         // The node must notice that its disk is old. It can do so only if the other nodes have
         // heard more of it than the copy contains. Nodes that crash or are isolated hear less, so
         // faults of this kind are removed.
         schedule.faults.retain(|planned| planned.fault.leaves_others_alone());
         let at_ms = random.below(length_ms - COPY_AGE_MS_MIN);
-        losses.push((at_ms, Fault::Copy { node }));
+        schedule.plan_fault(at_ms, Fault::Copy { node });
         let at_ms = at_ms + COPY_AGE_MS_MIN + random.below(length_ms - COPY_AGE_MS_MIN - at_ms);
-        losses.push((at_ms, Fault::Restore { node, for_ms: 20 + random.below(1_500) }));
+        schedule.plan_fault(at_ms, Fault::Restore { node, for_ms: 20 + random.below(1_500) });
     } else {
-        schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+        schedule.spare_stored_data();
         for number in 0..=random.below(3) {
             // A different machine each time. If not all other replicas count at that moment, the
             // machine only crashes and keeps its disk.
             let count = schedule.machines.len() as u64;
             let node = narrow((u64::from(node) + number) % count);
             let (at_ms, for_ms) = (1_000 + random.below(length_ms), 20 + random.below(3_000));
-            losses.push((at_ms, Fault::Wipe { node, for_ms }));
+            schedule.plan_fault(at_ms, Fault::Wipe { node, for_ms });
             if random.below(2) == 0 {
                 // One of the others misses recent writes (`stale`), and the link to an up-to-date
                 // one (`fresh`) is blocked during the refill. A replica that counts again after
@@ -45,14 +44,12 @@ pub(super) fn plan_disk_losses(schedule: &mut Schedule, length_ms: u64) {
                 let [stale, fresh] = [1, 2].map(|by| narrow((u64::from(node) + by) % count));
                 let before_ms = 100 + random.below(at_ms.min(3_000));
                 let isolate = Fault::Isolate { node: stale, for_ms: before_ms + for_ms };
-                losses.push((at_ms.saturating_sub(before_ms), isolate));
+                schedule.plan_fault(at_ms.saturating_sub(before_ms), isolate);
                 let clog = Fault::Clog { one: node, two: fresh, for_ms: 500 + random.below(3_000) };
-                losses.push((at_ms + for_ms, clog));
+                schedule.plan_fault(at_ms + for_ms, clog);
             }
         }
     }
-    let planned = losses.into_iter().map(|(at_ms, fault)| PlannedFault { at_ms, fault });
-    schedule.faults.extend(planned);
     schedule.faults.sort_by_key(|planned| planned.at_ms);
 }
 
@@ -77,7 +74,7 @@ pub(super) fn plan_sloppy_tables(schedule: &mut Schedule, length_ms: u64, rounds
     }
     // A write that only one fallback has acknowledged has no second copy, so stored data must not
     // be damaged.
-    schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+    schedule.spare_stored_data();
     if rounds > 0 {
         schedule.rarities.repair_interval_ms = 200 + random.below(1_000);
         schedule.rarities.settle_behind_ms = random.below(1_000);
@@ -86,19 +83,18 @@ pub(super) fn plan_sloppy_tables(schedule: &mut Schedule, length_ms: u64, rounds
         // The first floors rise soon after the start of the load.
         let within_ms = if round == 0 { 2_000 } else { length_ms };
         let (at_ms, for_ms) = (random.below(within_ms), 1_000 + random.below(3_000));
-        let mut plan = |at_ms, fault| schedule.faults.push(PlannedFault { at_ms, fault });
         for node in 0..narrow(count) {
             if random.below(2) == 0 {
                 continue;
             }
-            plan(at_ms, Fault::Crash { node, power: false, for_ms });
+            schedule.plan_fault(at_ms, Fault::Crash { node, power: false, for_ms });
             // The restarted primary cannot accept handovers while its disk is full.
             let for_ms = for_ms + random.below(12_000);
-            plan(at_ms + 100, Fault::FillDisk { node, for_ms });
+            schedule.plan_fault(at_ms + 100, Fault::FillDisk { node, for_ms });
         }
         let one = narrow(random.below(count));
         let two = narrow((u64::from(one) + 1 + random.below(count.max(2) - 1)) % count);
-        plan(at_ms, Fault::Clog { one, two, for_ms: for_ms + random.below(8_000) });
+        schedule.plan_fault(at_ms, Fault::Clog { one, two, for_ms: for_ms + random.below(8_000) });
     }
     schedule.faults.sort_by_key(|planned| planned.at_ms);
 }
@@ -127,7 +123,7 @@ pub(super) fn plan_old_merges(schedule: &mut Schedule, length_ms: u64) {
         let (from, by) = (random.below(count), 1 + random.below(count.max(2) - 1));
         if count > 1 {
             let fault = Fault::Echo { from: narrow(from), to: narrow((from + by) % count) };
-            schedule.faults.push(PlannedFault { at_ms: at * 1_000, fault });
+            schedule.plan_fault(at * 1_000, fault);
         }
     }
     schedule.faults.sort_by_key(|planned| planned.at_ms);

@@ -2,13 +2,12 @@
 //! attribute. It has a random stream of its own, so the rest of a schedule is the same with and without it.
 
 use quoit_core::random::Random;
-use serde::{Deserialize, Serialize};
 
 use super::{narrow, stream};
 use crate::workloads::items::{self, ItemAction, KEYS};
 
 /// A table with a schema, and what is done with it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Items {
     /// N.
     pub replication: u8,
@@ -19,14 +18,13 @@ pub struct Items {
     /// Share of the attempts that take up to seconds to reach their gateway, in percent.
     pub late_percent: u64,
     /// Whether rare races are brought about: SDKs get only their last answer, and items are deleted just ahead of the expiry pass.
-    #[serde(default)]
     pub is_unlucky: bool,
     /// The operations, ascending by time.
     pub operations: Vec<ItemOperation>,
 }
 
 /// An operation in the table with a schema.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ItemOperation {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,

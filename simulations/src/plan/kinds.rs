@@ -30,7 +30,7 @@ pub(super) use codes::make_room_for;
 pub(super) use members::{REPLICATION_MAX, draw_move_fault, plan_machines};
 
 use super::cluster::{draw_machine, draw_network, draw_rarities};
-use super::{BUCKET_ENDS_MS, Bounds, Membership, Schedule, Table, narrow, stream};
+use super::{BUCKET_ENDS_MS, Schedule, Table, narrow, stream};
 
 /// A special kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,18 +129,8 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         tables: vec![table(ConflictPolicy::Siblings), table(ConflictPolicy::Latest)],
         clients: 3 + random.below(5) as u32,
         rarities: draw_rarities(&mut random),
-        operations: Vec::new(),
-        faults: Vec::new(),
-        changes: Vec::new(),
-        membership: Membership::default(),
-        handles: Vec::new(),
         bucket_ends_ms: BUCKET_ENDS_MS,
-        bounds: Bounds::default(),
-        extras: Default::default(),
-        forms_slowly: false,
-        periodic_ms: 0,
-        expects_loss: false,
-        datacenters: None,
+        ..Schedule::default()
     };
     match kind {
         Kind::Conditions => conditions::plan_run(&mut schedule, &mut random),
@@ -167,7 +157,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
 
 /// A strict table with N=3 and R=W=2.
 fn table(policy: ConflictPolicy) -> Table {
-    Table { policy, replication: 3, read: 2, write: 2, ttl_ms: None, sloppy: false }
+    Table::majorities(policy, 3)
 }
 
 /// Makes all clocks nearly right: wall clocks within 20 ms, drift within 50 parts per million.

@@ -4,10 +4,9 @@
 //! which the runs are to check.
 
 use quoit_ring::Level;
-use serde::{Deserialize, Serialize};
 
 /// The datacenters of a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Datacenters {
     /// The datacenter of each machine, as a number from 0 on.
     pub of_machines: Vec<u32>,
@@ -16,17 +15,15 @@ pub struct Datacenters {
     /// The levels of each table. They take the place of the numbers in [`Table`](super::Table).
     pub levels: Vec<Levels>,
     /// For each table its number of replicas in each datacenter; empty or missing if N holds in all of them.
-    #[serde(default)]
     pub numbers: Vec<Vec<u8>>,
     /// Whether operations at local levels must go on while a datacenter is cut off, because nothing else disturbs them.
     pub judges_cuts: bool,
     /// Whether the last client does not say in which datacenter it is.
-    #[serde(default)]
     pub has_client_without_zone: bool,
 }
 
 /// The levels of a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Levels {
     /// R.
     pub read: Level,

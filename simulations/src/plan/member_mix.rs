@@ -7,7 +7,7 @@
 use quoit_core::random::Random;
 
 use super::kinds::{REPLICATION_MAX, plan_machines};
-use super::{Command, PlannedCommand, Schedule, narrow, stream};
+use super::{Command, Schedule, narrow, stream};
 
 /// Remainders of the seeds, divided by 32, whose mixed runs change members. These seeds have no focus
 /// that brings about special tables or losses of disks.
@@ -37,10 +37,10 @@ pub(super) fn plan_member_changes(schedule: &mut Schedule, length_ms: u64) {
     let mut inside: Vec<u32> = (0..narrow(members as u64)).collect();
     let mut at_ms = random.below(length_ms / 4);
     for newcomer in narrow(members as u64)..narrow(schedule.machines.len() as u64) {
-        let mut commands = draw_change(newcomer, &mut inside, may_lose, &mut random);
-        commands.push(Command::Apply);
-        let planned = commands.into_iter().map(|command| PlannedCommand { at_ms, command });
-        schedule.membership.commands.extend(planned);
+        for command in draw_change(newcomer, &mut inside, may_lose, &mut random) {
+            schedule.plan_command(at_ms, command);
+        }
+        schedule.plan_command(at_ms, Command::Apply);
         at_ms += random.below(length_ms / 2);
         if at_ms >= length_ms {
             return;

@@ -1,12 +1,10 @@
 //! Changes of the cluster's members during a run: which machines join later, and what an operator
 //! asks for.
 
-use serde::{Deserialize, Serialize};
-
 use super::{MoveFault, Schedule};
 
 /// The changes of members of a run. By default, all machines are members from the start to the end.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Membership {
     /// Number of machines that begin outside of the cluster: the last ones of the schedule. Each of
     /// them joins when a plan has made it a member.
@@ -40,7 +38,7 @@ impl Membership {
 
 /// A command of the operator, and the time at which it begins. If an earlier one is still under way,
 /// it begins after that.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct PlannedCommand {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -50,7 +48,7 @@ pub struct PlannedCommand {
 
 /// What an operator can ask for, and the losses that make it necessary. Nodes are numbered from 0
 /// here. Changes of a single node are only staged, and take effect with the next `Apply`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the comments of the variants explain the fields")]
 pub enum Command {
     /// `quoit serve` on a new host, which stages its own join.
@@ -83,7 +81,7 @@ pub enum Command {
 }
 
 /// One of the tables of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlannedTable {
     /// The table at this position of the schedule.
     Table(u32),

@@ -1,12 +1,10 @@
 //! Faults that begin at a certain moment of a move, whenever that moment comes. Most mistakes in
 //! changes of members need such a coincidence, which random times rarely produce.
 
-use serde::{Deserialize, Serialize};
-
 use super::Fault;
 
 /// A fault that strikes a node at a moment of a move.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MoveFault {
     /// The moment.
     pub moment: Moment,
@@ -22,7 +20,7 @@ pub struct MoveFault {
 
 /// A moment in the move of a seat. If several virtual nodes of one learner reach the same moment with
 /// one version of the cluster record, this counts once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Moment {
     /// The first node follows the record in which a joint configuration begins.
     Entered,
@@ -39,7 +37,7 @@ pub enum Moment {
 }
 
 /// The part of a node in a move.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// The member that gets the seat.
     Learner,
@@ -54,7 +52,7 @@ pub enum Role {
 }
 
 /// A fault without its node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variants and fields are those of `Fault`")]
 pub enum Strike {
     Crash { power: bool, for_ms: u64 },

@@ -5,7 +5,6 @@ mod stories;
 
 use quoit_core::random::Random;
 use quoit_ring::Code;
-use serde::{Deserialize, Serialize};
 
 use super::transactions::clock_error_ms;
 use super::{Schedule, narrow, stream};
@@ -21,7 +20,7 @@ const CLOCK_ERROR_MS_MAX: u64 = 20_000;
 pub(super) const STEADY_LEASE_MS: u64 = 100;
 
 /// A bucket, an ordered table, and what clients do with them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Objects {
     /// N of both tables.
     pub replication: u8,
@@ -48,7 +47,7 @@ pub struct Objects {
 }
 
 /// An operation of a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectOperation {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -65,7 +64,7 @@ pub struct ObjectOperation {
 }
 
 /// What a client does with the bucket or the ordered table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ObjectAction {
     /// Puts an object of this number of bytes.
     Put(u32, Guard),
@@ -88,7 +87,7 @@ pub enum ObjectAction {
 }
 
 /// The condition of a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
     /// None.
     Any,
@@ -97,7 +96,7 @@ pub enum Guard {
 }
 
 /// The pauses of a process, between its decision to send a request and the sending.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Delays {
     /// One in this number of requests is delayed; 0 for none.
     pub one_in: u64,

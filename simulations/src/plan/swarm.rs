@@ -14,10 +14,7 @@ use super::fault_mix::draw_faults;
 use super::focus::{plan_disk_losses, plan_old_merges, plan_sloppy_tables};
 use super::load::{draw_operations, enlarge_values};
 use super::member_mix::{changes_members, plan_member_changes};
-use super::{
-    Action, BUCKET_ENDS_MS, Bounds, Kind, Membership, Profile, Rarities, Schedule, kinds, stream,
-    wide,
-};
+use super::{Action, BUCKET_ENDS_MS, Kind, Profile, Rarities, Schedule, kinds, stream, wide};
 
 /// Draws the schedule of a seed. The same seed and profile always give the same schedule.
 pub fn draw(seed: u64, profile: Profile) -> Schedule {
@@ -55,18 +52,10 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         tables,
         clients,
         rarities: if measured { Rarities::default() } else { draw_rarities(&mut random) },
-        operations: Vec::new(),
-        faults: Vec::new(),
-        changes: Vec::new(),
-        membership: Membership::default(),
-        handles: Vec::new(),
         bucket_ends_ms: BUCKET_ENDS_MS,
-        bounds: Bounds::default(),
-        extras: Default::default(),
         forms_slowly: !measured && seed % 16 == 11,
-        periodic_ms: 0,
         expects_loss: !measured && random.below(20) == 0,
-        datacenters: None,
+        ..Schedule::default()
     };
     let (length_ms, every_us) = match profile {
         Profile::Calm => (8_000, 200),

@@ -2,13 +2,12 @@
 //! with and without it.
 
 use quoit_core::random::Random;
-use serde::{Deserialize, Serialize};
 
 use super::{narrow, stream};
 use crate::workloads::indexes::INDEXES;
 
 /// The feeds and indexes of a run, and their users.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tracking {
     /// Number of lanes, unless a table gets an index before its feed.
     pub lanes: u16,
@@ -23,7 +22,7 @@ pub struct Tracking {
 }
 
 /// A table with a feed or an index, or in a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tracked {
     /// The table at this position of the schedule.
     Table(u32),
@@ -32,7 +31,7 @@ pub enum Tracked {
 }
 
 /// A change of what a table has.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
     /// Turns the feed on.
     EnableFeed,
@@ -45,7 +44,7 @@ pub enum Switch {
 }
 
 /// A change at its time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlannedSwitch {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -56,7 +55,7 @@ pub struct PlannedSwitch {
 }
 
 /// A query of an index of the table with a schema.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlannedQuery {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -77,9 +76,7 @@ impl Tracking {
     /// Draws when the feeds and indexes come and go, and how they are used.
     pub(super) fn draw(seed: u64, wanted: &Wanted) -> Self {
         let mut random = stream(seed, "tracking", 0);
-        let (initial, changes, watchers, queries) = Default::default();
-        let mut tracking =
-            Self { lanes: 1 << random.below(3), initial, changes, watchers, queries };
+        let mut tracking = Self { lanes: 1 << random.below(3), ..Self::default() };
         for &table in &wanted.feeds {
             let switches = [Switch::EnableFeed, Switch::DisableFeed];
             tracking.plan_life(table, switches, wanted.length_ms, &mut random);

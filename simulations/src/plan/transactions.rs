@@ -3,7 +3,6 @@
 
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
-use serde::{Deserialize, Serialize};
 
 use super::{Action, Fault, Operation, Schedule, Tracked, narrow, stream};
 use crate::workloads::transactions::StepAction;
@@ -15,7 +14,7 @@ pub(crate) const STEPS_MAX: u64 = 4;
 const FIRST_ID: u32 = 500_000;
 
 /// The transactions of a run.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transactions {
     /// The calls, ascending by time.
     pub calls: Vec<PlannedCall>,
@@ -26,7 +25,7 @@ pub struct Transactions {
 }
 
 /// A transaction that a client is going to make.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedCall {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -44,7 +43,7 @@ pub struct PlannedCall {
 }
 
 /// One step of a transaction.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlannedStep {
     /// Number of the step. It is used like the number of an operation.
     pub id: u32,
@@ -59,7 +58,7 @@ pub struct PlannedStep {
 }
 
 /// What a client does with an idempotency id that it has chosen.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Naming {
     /// Whether another client sends the same call at the same time.
     pub has_twin: bool,

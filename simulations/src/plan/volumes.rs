@@ -1,12 +1,11 @@
 //! The part of a schedule that uses volumes. It has a random stream of its own, so the rest of a schedule is the same without it.
 
 use quoit_core::random::Random;
-use serde::{Deserialize, Serialize};
 
 use super::{Delays, Schedule, narrow, stream};
 
 /// A table of volumes, and what servers and operators do with it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volumes {
     /// N, and the number of replicas in each datacenter unless all have N.
     pub replicas: (u8, Vec<u8>),
@@ -17,7 +16,7 @@ pub struct Volumes {
 }
 
 /// A process that uses the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VolumeOperation {
     /// Milliseconds after the start of the load.
     pub at_ms: u64,
@@ -32,7 +31,7 @@ pub struct VolumeOperation {
 }
 
 /// What a process does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeAction {
     /// Takes a volume over and makes this number of requests. With `true`, it then stops in order; otherwise it crashes.
     Serve(u32, bool),

@@ -12,7 +12,6 @@ use quoit_items::{
 };
 use quoit_protocol::edit::{EditAction, ItemEdit, ReturnedItems};
 use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
-use serde::{Deserialize, Serialize};
 
 /// Number of keys. They are in two partitions.
 pub(crate) const KEYS: u32 = 12;
@@ -26,7 +25,7 @@ const PADDING_BYTES: usize = 66_000;
 const FAR_MS: [u64; 2] = [10_000_000_000_000, 20_000_000_000_000];
 
 /// Kinds of operations.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ItemAction {
     /// An SDK makes a call, in as many attempts as it needs.
     Call(Call),
@@ -53,7 +52,7 @@ pub enum ItemAction {
 }
 
 /// An edit as a plan has it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
     /// What the edit does.
     pub effect: Effect,
@@ -68,7 +67,7 @@ pub struct Call {
 }
 
 /// What a change does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     /// Replaces the item.
     Put,
@@ -81,7 +80,7 @@ pub enum Effect {
 }
 
 /// The condition of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
     /// No condition.
     Always,

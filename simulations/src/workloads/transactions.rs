@@ -5,14 +5,13 @@ use bytes::Bytes;
 use quoit_core::random::Random;
 use quoit_protocol::Sibling;
 use quoit_protocol::change::{KeyAction, KeyCondition};
-use serde::{Deserialize, Serialize};
 
 use super::items::{self, Call, ItemAction};
 use super::{Action, changes};
 use crate::invariants::lines::Held;
 
 /// What a transaction does with one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepAction {
     /// Returns the value.
     Get,

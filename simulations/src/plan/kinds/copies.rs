@@ -8,7 +8,7 @@
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 
-use super::{narrow, raise_floors_soon, synchronise_clocks, table};
+use super::{narrow, raise_floors_soon, synchronise_clocks};
 use crate::plan::faults::COPY_AGE_MS_MIN;
 use crate::plan::{Action, Fault, Schedule, Table};
 
@@ -18,8 +18,7 @@ pub(super) fn plan_run(schedule: &mut Schedule, random: &mut Random) {
     synchronise_clocks(schedule, random);
     raise_floors_soon(schedule, random);
     schedule.bucket_ends_ms = 8_000 + random.below(2_000);
-    let one = Table { replication: 1, read: 1, write: 1, ..table(ConflictPolicy::Latest) };
-    schedule.tables.push(one);
+    schedule.tables.push(Table::majorities(ConflictPolicy::Latest, 1));
     let keys = 5 + random.below(30);
     let clients = u64::from(schedule.clients);
     let copied_ms = 600 + random.below(600);

@@ -38,7 +38,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     plan_operations(schedule, &mut random);
     if !is_calm && random.below(3) > 0 {
         draw_faults(schedule, LENGTH_MS);
-        schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+        schedule.spare_stored_data();
     }
     cut_datacenters(schedule, &mut random);
     // Of two nodes, only one decides about the cluster. If its disk is lost, an operator must recover the cluster.
@@ -73,7 +73,7 @@ fn change_datacenters(schedule: &mut Schedule) {
     raise_floors_soon(schedule, &mut random);
     schedule.bucket_ends_ms = 6_000 + random.below(12_000);
     // A lost disk may have the only other copy of what burns.
-    schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+    schedule.spare_stored_data();
 
     let mut at_ms = 500 + random.below(4_000);
     for node in initial..schedule.machines.len() {
@@ -115,10 +115,7 @@ fn place_machines(schedule: &mut Schedule, is_calm: bool, random: &mut Random) {
         let nodes = 1 + random.below(REPLICATION as u64);
         of_machines.extend((0..nodes).map(|_| datacenter));
     }
-    while schedule.machines.len() < of_machines.len() {
-        schedule.machines.push(draw_machine(false, random));
-    }
-    schedule.machines.truncate(of_machines.len());
+    schedule.machines.resize_with(of_machines.len(), || draw_machine(false, random));
     let distance_us = 5_000 + random.below(145_000);
     // Otherwise the network alone would be as slow as a great distance.
     schedule.network.delay_us_mean = schedule.network.delay_us_mean.min(2_000);
@@ -166,14 +163,8 @@ fn draw_tables(schedule: &mut Schedule, random: &mut Random) {
             ConflictPolicy::Latest | ConflictPolicy::Siblings => 1,
         };
         levels.push(Levels { read, write });
-        schedule.tables.push(Table {
-            policy,
-            replication,
-            read: number,
-            write: number,
-            ttl_ms: None,
-            sloppy: false,
-        });
+        let strict = Table::majorities(policy, replication);
+        schedule.tables.push(Table { read: number, write: number, ..strict });
     }
     if let Some(datacenters) = &mut schedule.datacenters {
         datacenters.levels = levels;

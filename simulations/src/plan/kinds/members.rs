@@ -8,8 +8,7 @@ use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 
 use super::coincidences::{has_coincidence, plan_coincidence};
-use super::{narrow, raise_floors_soon, synchronise_clocks, table};
-use crate::plan::cluster::draw_machine;
+use super::{narrow, raise_floors_soon, synchronise_clocks};
 use crate::plan::fault_mix::draw_faults;
 use crate::plan::{
     Command, Fault, Moment, MoveFault, Rarities, Role, Schedule, Strike, Table, stream,
@@ -30,8 +29,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     // Members may be lost only if each write has a second replica that must be asked.
     let may_lose = match random.below(8) {
         0 => {
-            let one = Table { replication: 1, read: 1, write: 1, ..table(ConflictPolicy::Latest) };
-            schedule.tables.push(one);
+            schedule.tables.push(Table::majorities(ConflictPolicy::Latest, 1));
             false
         }
         1 => {
@@ -45,7 +43,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     if random.below(3) > 0 {
         draw_faults(schedule, LENGTH_MS);
         if !may_lose || random.below(4) > 0 {
-            schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+            schedule.spare_stored_data();
         }
     }
     if may_lose && random.below(4) == 0 {
@@ -94,9 +92,7 @@ pub(in crate::plan) fn draw_move_fault(may_lose: bool, random: &mut Random) -> M
 /// Adds one to four machines that begin outside of the cluster, and lets floors rise soon.
 pub(in crate::plan) fn plan_machines(schedule: &mut Schedule, random: &mut Random) {
     let outside = 1 + random.below(4);
-    for _ in 0..outside {
-        schedule.machines.push(draw_machine(false, random));
-    }
+    schedule.grow_to(schedule.machines.len() + outside as usize, random);
     schedule.membership.outside = narrow(outside);
     schedule.membership.leftover_ms = 500 + random.below(5_000);
     if random.below(2) == 0 {

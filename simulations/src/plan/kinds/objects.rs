@@ -8,7 +8,6 @@ use quoit_core::random::Random;
 
 use super::registers::{self, LENGTH_MS};
 use super::synchronise_clocks;
-use crate::plan::cluster::draw_machine;
 use crate::plan::objects::{Emphasis, Objects, STEADY_LEASE_MS};
 use crate::plan::{Fault, Schedule, narrow, stream};
 
@@ -40,9 +39,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
 /// Replaces the faults by power failures of all machines, whose logs are synced at intervals.
 pub(super) fn plan_power_failures(schedule: &mut Schedule, random: &mut Random) {
     // The sync of a manifest would cover the chunks on the same machine.
-    while schedule.machines.len() < 7 {
-        schedule.machines.push(draw_machine(false, random));
-    }
+    schedule.grow_to(7, random);
     synchronise_clocks(schedule, random);
     (schedule.periodic_ms, schedule.faults) = (500 + random.below(2_000), Vec::new());
     for at_ms in [1, 2, 3, 4].map(|it| it * LENGTH_MS / 5 + random.below(2_000)) {

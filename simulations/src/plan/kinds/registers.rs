@@ -9,7 +9,6 @@ use quoit_ring::ConflictPolicy;
 
 use super::members::{draw_move_fault, plan_machines};
 use super::{narrow, raise_floors_soon, synchronise_clocks};
-use crate::plan::cluster::draw_machine;
 use crate::plan::fault_mix::draw_faults;
 use crate::plan::{Action, Command, Fault, Schedule, Table, stream};
 use crate::workloads::changes;
@@ -60,18 +59,10 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         Focus::Losses | Focus::Expiry if random.below(4) > 0 => 5,
         _ => 3,
     };
-    while schedule.machines.len() < usize::from(replication) {
-        schedule.machines.push(draw_machine(false, &mut random));
-    }
-    let majority = replication / 2 + 1;
-    schedule.tables = vec![Table {
-        policy: ConflictPolicy::Register,
-        replication,
-        read: majority,
-        write: majority,
-        ttl_ms: (focus == Focus::Expiry).then(|| 50 + random.below(1_000)),
-        sloppy: false,
-    }];
+    schedule.grow_to(usize::from(replication), &mut random);
+    let ttl_ms = (focus == Focus::Expiry).then(|| 50 + random.below(1_000));
+    schedule.tables =
+        vec![Table { ttl_ms, ..Table::majorities(ConflictPolicy::Register, replication) }];
     if focus == Focus::Members {
         plan_machines(schedule, &mut random);
         replace_members(schedule, &mut random);
@@ -91,7 +82,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     if random.below(2) == 0 {
         draw_faults(schedule, LENGTH_MS);
         // Damaged data is for other runs: reads ask a majority only, so they do not find all damage.
-        schedule.faults.retain(|planned| !planned.fault.lasts_on_disk());
+        schedule.spare_stored_data();
     }
     interrupt_changes(schedule, focus, &mut random);
     match focus {

@@ -35,14 +35,7 @@ fn plan_tables(schedule: &mut Schedule, random: &mut Random) {
     let first = schedule.tables[0].clone();
     for _ in 0..random.below(3) {
         let replication = [2, 3, first.replication][random.below(3) as usize];
-        let majority = replication / 2 + 1;
-        schedule.tables.push(Table {
-            replication,
-            read: majority,
-            write: majority,
-            ttl_ms: None,
-            ..first
-        });
+        schedule.tables.push(Table::majorities(first.policy, replication));
     }
     let has_items = random.below(4) == 0;
     if has_items {
