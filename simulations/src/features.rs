@@ -9,14 +9,10 @@
 mod acts;
 mod pairs;
 
-use quoit_ring::{ConflictPolicy, Level};
-
 pub use self::pairs::Pairs;
-use crate::plan::{Action, Command, Fault, Rarities, Schedule, Switch, Table, TableAction, stream};
+use crate::plan::{Command, Fault, PlannedTable, Rarities, Schedule, Switch, stream};
 use crate::report::Report;
 
-/// Size from which a value is stored out of line, in bytes.
-const OUT_OF_LINE_BYTES: u32 = 65_536;
 /// Greatest error of a wall clock that counts as right, in milliseconds.
 pub(crate) const RIGHT_CLOCK_MS: i64 = 20;
 
@@ -157,58 +153,20 @@ impl Feature {
 
     /// Whether a schedule has this feature.
     pub fn is_planned(self, schedule: &Schedule) -> bool {
-        let table = |is_it: fn(&Table) -> bool| schedule.tables.iter().any(is_it);
-        let action =
-            |is_it: fn(Action) -> bool| schedule.operations.iter().any(|it| is_it(it.action));
-        let change =
-            |is_it: fn(TableAction) -> bool| schedule.changes.iter().any(|it| is_it(it.action));
-        let fault = || schedule.faults.iter().any(|it| Self::of_fault(&it.fault) == Some(self));
+        let mut tables = (0..schedule.tables.len() as u32).map(PlannedTable::Table);
+        let is_in_table = tables.any(|table| self.holds_in(table, schedule));
+        let has_events = !self.events(schedule).is_empty();
         let mut switches = schedule.extras.tracking.iter().flat_map(|it| it.switches());
-        let mut commands = schedule.membership.commands.iter();
         let datacenters = schedule.datacenters.as_ref();
         match self {
-            Self::Latest => table(|it| it.policy == ConflictPolicy::Latest),
-            Self::Siblings => table(|it| it.policy == ConflictPolicy::Siblings),
-            Self::Register => table(|it| it.policy == ConflictPolicy::Register),
-            Self::OneReplica => table(|it| it.replication == 1),
-            Self::TwoReplicas => table(|it| it.replication == 2),
-            Self::ManyReplicas => table(|it| it.replication > 3),
-            Self::OwnNumbers => {
-                datacenters.is_some_and(|it| it.numbers.iter().any(|it| !it.is_empty()))
-            }
-            Self::OtherLevels => {
-                (0..schedule.tables.len()).any(|at| has_other_levels(schedule, at))
-            }
-            Self::Sloppy => table(|it| it.sloppy),
-            Self::Expiry => table(|it| it.ttl_ms.is_some()),
             Self::Periodic => schedule.periodic_ms > 0,
             Self::ShortLeases => schedule.rarities.lease_ms < Rarities::default().lease_ms,
             Self::Racks => schedule.zones > 1,
             Self::Datacenters => initial_datacenters(schedule) > 1,
-            Self::MemberChanges
-            | Self::RackChanges
-            | Self::MemberLosses
-            | Self::DatacenterLeaves
-            | Self::DatacenterLosses
-            | Self::Rescaling
-            | Self::VoterLosses => commands.any(|it| Self::of_command(it.command) == Some(self)),
             Self::DatacenterJoins => {
                 datacenters.is_some_and(|it| it.count() > initial_datacenters(schedule))
             }
-            Self::LateTables => (0..schedule.tables.len()).any(|table| schedule.is_late(table)),
-            Self::DroppedTables => change(|it| it == TableAction::Drop),
-            Self::AlteredTables => change(|it| matches!(it, TableAction::Alter(_))),
-            Self::Scans => action(|it| it == Action::Scan),
-            Self::Sessions => action(|it| it == Action::SessionGet),
-            Self::Conditions => schedule.operations.iter().any(|it| {
-                let policy = schedule.tables[it.table as usize].policy;
-                it.action == Action::PutIf && policy == ConflictPolicy::Siblings
-            }),
-            Self::LargeValues => action(
-                |it| matches!(it, Action::PutLarge(bytes) | Action::ReplaceLarge(bytes) if bytes >= OUT_OF_LINE_BYTES),
-            ),
             Self::Shards => schedule.extras.shards.is_some_and(|it| it.first.get() > 1),
-            Self::Splits => schedule.extras.shards.is_some_and(|it| it.split.is_some()),
             Self::Revocations => !schedule.extras.revocations_ms.is_empty(),
             Self::Volumes => schedule.extras.volumes.is_some(),
             Self::Quotas => schedule.extras.tenant_rate.is_some(),
@@ -218,21 +176,11 @@ impl Feature {
             Self::Feeds => switches.any(|(_, it)| it == Switch::EnableFeed),
             Self::Indexes => switches.any(|(_, it)| matches!(it, Switch::CreateIndex(_))),
             Self::TimedSteps => schedule.extras.step_us.is_some(),
-            Self::ExpiringCounters => {
-                schedule.extras.counter_ttl_ms.is_some() && action(|it| it == Action::AddOne)
-            }
+            Self::ExpiringCounters => schedule.extras.counter_ttl_ms.is_some() && is_in_table,
             Self::WrongClocks => {
-                fault() || schedule.machines.iter().any(|it| it.offset_ms.abs() > RIGHT_CLOCK_MS)
+                has_events || schedule.machines.iter().any(|it| it.offset_ms.abs() > RIGHT_CLOCK_MS)
             }
-            Self::Crashes
-            | Self::PowerFailures
-            | Self::Partitions
-            | Self::Rivals
-            | Self::HungDisks
-            | Self::SlowReads
-            | Self::FailingDisks
-            | Self::LostDisks
-            | Self::Damage => fault(),
+            _ => is_in_table || has_events,
         }
     }
 
@@ -322,17 +270,4 @@ impl Feature {
 fn initial_datacenters(schedule: &Schedule) -> u32 {
     let last = schedule.initial_members() - 1;
     schedule.datacenters.as_ref().map_or(1, |it| it.of(last) + 1)
-}
-
-fn has_other_levels(schedule: &Schedule, position: usize) -> bool {
-    let Some(datacenters) = &schedule.datacenters else {
-        let table = &schedule.tables[position];
-        return [table.read, table.write] != [table.replication / 2 + 1; 2];
-    };
-    let is_majority =
-        |level| matches!(level, Level::LocalQuorum | Level::Quorum | Level::EachQuorum);
-    datacenters
-        .levels
-        .get(position)
-        .is_some_and(|it| !is_majority(it.read) || !is_majority(it.write))
 }

@@ -3,10 +3,14 @@
 use std::ops::Range;
 
 use quoit_ring::ConflictPolicy::{Latest, Register, Siblings};
+use quoit_ring::Level;
 
-use super::{Feature, OUT_OF_LINE_BYTES, has_other_levels};
+use super::Feature;
 use crate::plan::{Action, Command, PlannedTable, Schedule, Switch, Table, TableAction, Tracked};
+use crate::workloads::indexes::INDEXES;
 
+/// Size from which a value is stored out of line, in bytes.
+const OUT_OF_LINE_BYTES: u32 = 65_536;
 const ALWAYS: Range<u64> = 0..u64::MAX;
 /// How long the cluster is at least busy with a fault or a command after its planned end, in milliseconds.
 const AFTERMATH_MS: u64 = 2_000;
@@ -30,6 +34,20 @@ impl Act {
 impl Feature {
     /// The acts of a feature that the schedule has.
     pub(super) fn acts(self, schedule: &Schedule) -> Vec<Act> {
+        let mut acts = self.events(schedule);
+        for table in schedule.all_tables() {
+            let times = self.times_in(table, schedule).into_iter();
+            acts.extend(times.map(|during_ms| Act { table: Some(table), during_ms }));
+        }
+        // What is left are the settings of the nodes, which hold throughout.
+        if (acts.is_empty() && self.kinds_of_tables().is_none()) || self == Self::Shards {
+            acts.push(Act { table: None, during_ms: ALWAYS });
+        }
+        acts
+    }
+
+    /// The planned faults, commands and changes that belong to this feature.
+    pub(super) fn events(self, schedule: &Schedule) -> Vec<Act> {
         let after =
             |table, at_ms, for_ms| Act { table, during_ms: at_ms..at_ms + for_ms + AFTERMATH_MS };
         let faults = schedule.faults.iter().filter(|it| Self::of_fault(&it.fault) == Some(self));
@@ -55,19 +73,29 @@ impl Feature {
         }
         let split = schedule.extras.shards.and_then(|it| it.split).filter(|_| self == Self::Splits);
         acts.extend(split.map(|(at_ms, _)| after(None, at_ms, 0)));
-        for table in schedule.all_tables() {
-            let times = self.times_in(table, schedule).into_iter();
-            acts.extend(times.map(|during_ms| Act { table: Some(table), during_ms }));
-        }
-        // What is left are the settings of the nodes, which hold throughout.
-        if (acts.is_empty() && self.kinds_of_tables().is_none()) || self == Self::Shards {
-            acts.push(Act { table: None, during_ms: ALWAYS });
-        }
         acts
     }
 
-    /// When a table has this property, or gets these operations.
+    /// When this feature is at work in a table.
     fn times_in(self, table: PlannedTable, schedule: &Schedule) -> Vec<Range<u64>> {
+        let between = |on, off| times_on(table, [on, off], schedule);
+        match self {
+            Self::Feeds => between(Switch::EnableFeed, Switch::DisableFeed),
+            Self::Indexes => (0..INDEXES.len() as u32)
+                .flat_map(|it| between(Switch::CreateIndex(it), Switch::DropIndex(it)))
+                .collect(),
+            _ => {
+                let first =
+                    schedule.changes.iter().find(|it| PlannedTable::Table(it.table) == table);
+                let creation = first.filter(|it| it.action == TableAction::Create);
+                let from_ms = creation.map_or(0, |it| it.at_ms);
+                Vec::from_iter(self.holds_in(table, schedule).then_some(from_ms..u64::MAX))
+            }
+        }
+    }
+
+    /// Whether a table has this property, or gets these operations.
+    pub(super) fn holds_in(self, table: PlannedTable, schedule: &Schedule) -> bool {
         let extras = &schedule.extras;
         let position = if let PlannedTable::Table(at) = table { Some(at as usize) } else { None };
         let has =
@@ -79,7 +107,7 @@ impl Feature {
                 .any(|it| Some(it.table as usize) == position && is_it(it.action))
         };
         let (replication, has_numbers) = replicas_of(table, schedule).unwrap_or_default();
-        let holds = match self {
+        match self {
             Self::Latest => has(|it| it.policy == Latest),
             Self::Siblings => has(|it| it.policy == Siblings),
             Self::Register => position.is_none() || has(|it| it.policy == Register),
@@ -115,22 +143,8 @@ impl Feature {
                 .flat_map(|it| &it.calls)
                 .flat_map(|it| &it.steps)
                 .any(|it| is_same(it.table, table)),
-            Self::Feeds => {
-                return times_on(table, [Switch::EnableFeed, Switch::DisableFeed], schedule);
-            }
-            Self::Indexes => {
-                let indexes = 0..crate::workloads::indexes::INDEXES.len() as u32;
-                return indexes
-                    .flat_map(|it| {
-                        times_on(table, [Switch::CreateIndex(it), Switch::DropIndex(it)], schedule)
-                    })
-                    .collect();
-            }
             _ => false,
-        };
-        let late = position.filter(|at| schedule.is_late(*at));
-        let creation = schedule.changes.iter().find(|it| Some(it.table as usize) == late);
-        Vec::from_iter(holds.then(|| creation.map_or(0, |it| it.at_ms)..u64::MAX))
+        }
     }
 
     /// The kinds of tables on which the simulator lets a feature act; `None` if it acts on nodes.
@@ -171,6 +185,19 @@ impl Feature {
     }
 }
 
+fn has_other_levels(schedule: &Schedule, position: usize) -> bool {
+    let Some(datacenters) = &schedule.datacenters else {
+        let table = &schedule.tables[position];
+        return [table.read, table.write] != [table.replication / 2 + 1; 2];
+    };
+    let is_majority =
+        |level| matches!(level, Level::LocalQuorum | Level::Quorum | Level::EachQuorum);
+    datacenters
+        .levels
+        .get(position)
+        .is_some_and(|it| !is_majority(it.read) || !is_majority(it.write))
+}
+
 /// N, and whether the table has a number for each datacenter.
 fn replicas_of(table: PlannedTable, schedule: &Schedule) -> Option<(u8, bool)> {
     let extras = &schedule.extras;
@@ -208,10 +235,8 @@ fn times_on(table: PlannedTable, [on, off]: [Switch; 2], schedule: &Schedule) ->
 }
 
 fn is_same(tracked: Tracked, table: PlannedTable) -> bool {
-    table
-        == if let Tracked::Table(at) = tracked {
-            PlannedTable::Table(at)
-        } else {
-            PlannedTable::Items
-        }
+    match tracked {
+        Tracked::Table(at) => table == PlannedTable::Table(at),
+        Tracked::Items => table == PlannedTable::Items,
+    }
 }
