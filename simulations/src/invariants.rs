@@ -104,6 +104,7 @@ pub struct Line {
 }
 
 /// The checkers of a run.
+#[derive(Default)]
 pub(crate) struct Checks {
     pub(crate) acknowledged: Verdict,
     pub(crate) dots: dots::Dots,
@@ -161,57 +162,9 @@ pub(crate) struct Checks {
 impl Checks {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         Self {
-            acknowledged: Verdict::default(),
-            dots: dots::Dots::default(),
-            actors: actors::Actors::default(),
-            contexts: Verdict::default(),
-            merges: merges::Merges::default(),
-            reads: Verdict::default(),
-            monotonic: Verdict::default(),
-            refused: Verdict::default(),
             owners: owners::Owners::new(schedule),
-            records: records::Records::default(),
-            digests: digests::DigestCheck::default(),
-            convergence: Verdict::default(),
-            crashes: crashes::Crashes::default(),
-            floors: floors::Floors::default(),
-            hints: Verdict::default(),
-            losses: losses::Losses::default(),
-            fsyncs: fsyncs::Fsyncs::default(),
-            bounds: bounds::Bounds::default(),
-            conditions: Verdict::default(),
-            expiry: Verdict::default(),
-            tables: tables::Tables::default(),
-            settling: Verdict::default(),
-            moves: Verdict::default(),
-            lists: Verdict::default(),
-            register_lines: Verdict::default(),
-            sums: sums::Sums::default(),
-            cuts: Verdict::default(),
             promises: promises::Promises::new(schedule),
-            progress: Verdict::default(),
-            revocations: revocations::Revocations::default(),
-            items: items::ItemHistory::default(),
-            events: Verdict::default(),
-            numbers: numbers::Numbers::default(),
-            outboxes: Verdict::default(),
-            global_indexes: Verdict::default(),
-            local_indexes: Verdict::default(),
-            states: Verdict::default(),
-            stamps: Verdict::default(),
-            tries: tries::Tries::default(),
-            serial: serial::Serial::default(),
-            calls: Verdict::default(),
-            endings: Verdict::default(),
-            snapshots: Verdict::default(),
-            shards: Verdict::default(),
-            stopped: Verdict::default(),
-            objects: objects::ObjectChecks::default(),
-            quotas: Verdict::default(),
-            jobs: Verdict::default(),
-            rules: Verdict::default(),
-            limits: Verdict::default(),
-            volumes: Default::default(),
+            ..Self::default()
         }
     }
 

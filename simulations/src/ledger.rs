@@ -149,6 +149,7 @@ pub(crate) enum Harm {
 }
 
 /// The history of all keys of a run.
+#[derive(Default)]
 pub(crate) struct Ledger {
     /// The planned options of each table, by table number.
     tables: Vec<Table>,
@@ -180,18 +181,10 @@ fn table_key(operation: &Operation) -> TableKey {
 impl Ledger {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         Self {
-            tables: Vec::new(),
-            exposed: BTreeMap::new(),
-            has_loss: false,
             register_early_us: schedule.bounds.register_early_ms.map(|ms| ms * 1_000),
             expiry_error_us: schedule.bounds.expiry_error_ms.map(|ms| ms * 1_000),
-            operations: BTreeMap::new(),
-            writes: BTreeMap::new(),
-            keys: BTreeMap::new(),
-            session_reads: BTreeMap::new(),
-            places: BTreeMap::new(),
             is_over_datacenters: schedule.datacenters.is_some(),
-            lines: lines::Lines::default(),
+            ..Self::default()
         }
     }
 
@@ -258,8 +251,7 @@ impl Ledger {
         value: &[u8],
         before_us: u64,
     ) -> bool {
-        let id = workloads::read_value(value).map(|(id, _)| id);
-        let acknowledged = id.and_then(|id| self.writes.get(&id)?.acknowledged);
+        let acknowledged = self.write_of(value).and_then(|write| write.acknowledged);
         acknowledged.is_some_and(|at| at < before_us) && self.requires(table_key, value)
     }
 
@@ -269,22 +261,27 @@ impl Ledger {
     /// one of the dots, and W replicas need to have only that version. In a `register` table every dot
     /// counts, because a node may write the same content again.
     pub(crate) fn is_acknowledged_as(&self, value: &[u8], dot: Dot) -> bool {
-        let id = workloads::read_value(value).map(|(id, _)| id);
-        id.and_then(|id| self.writes.get(&id)).is_some_and(|write| {
-            let policy = self.tables[write.table_key.0 as usize].policy;
-            policy == ConflictPolicy::Register || write.dot == dot
-        })
+        self.write_of(value)
+            .is_some_and(|write| self.is_register(write.table_key.0) || write.dot == dot)
     }
 
     /// Whether a replica of a `register` table holds the state that was acknowledged for this value, or a later one. Another replica
     /// may have the value under a still later ballot, which was never decided.
     pub(crate) fn is_reached_by(&self, value: &[u8], ballot: Option<Dot>) -> bool {
-        let id = workloads::read_value(value).map(|(id, _)| id);
-        id.and_then(|id| self.writes.get(&id)).is_some_and(|write| {
-            self.tables[write.table_key.0 as usize].policy == ConflictPolicy::Register
+        self.write_of(value).is_some_and(|write| {
+            self.is_register(write.table_key.0)
                 && write.dot.time > HybridTime::ZERO
                 && ballot >= Some(write.dot)
         })
+    }
+
+    /// The write that a value names.
+    fn write_of(&self, value: &[u8]) -> Option<&Write> {
+        self.writes.get(&workloads::read_value(value)?.0)
+    }
+
+    fn is_register(&self, table: u32) -> bool {
+        self.tables[table as usize].policy == ConflictPolicy::Register
     }
 
     /// Records that an operation begins.
@@ -388,7 +385,7 @@ impl Ledger {
     /// Whether a refused change may take effect after all. A minority of the replicas may have accepted it in an earlier
     /// round. If the others are lost, nobody knows that they have decided on another state.
     fn may_forget_refusals(&self, table: u32) -> bool {
-        self.tables[table as usize].policy == ConflictPolicy::Register && self.may_have_lost(table)
+        self.is_register(table) && self.may_have_lost(table)
     }
 
     /// Records a failed write: outcome `unknown`, or certainly not done.

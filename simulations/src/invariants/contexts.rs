@@ -9,6 +9,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::VersionVector;
 
 use super::Verdict;
+use crate::workloads;
 
 /// The facts about the cluster that are needed to open a context.
 pub(crate) struct Truth {
@@ -32,11 +33,12 @@ impl Truth {
 pub(crate) fn check(
     verdict: &mut Verdict,
     truth: &Truth,
-    (table, key): (u32, &Key),
+    (table, number): (u32, u32),
     siblings: &[Sibling],
     context: &Bytes,
 ) -> VersionVector {
-    let stored = truth.stored(table, key);
+    let key = workloads::key(number);
+    let stored = truth.stored(table, &key);
     let Ok(seen) = context::open(truth.cluster, truth.ring_key, &stored, context) else {
         verdict.expect(false, || format!("a context of {key:?} is refused for its own key"));
         return VersionVector::default();

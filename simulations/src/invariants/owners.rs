@@ -14,6 +14,7 @@ use quoit_ring::{ClusterRecord, Epoch, NodeId, Table};
 use super::Verdict;
 use crate::plan::Schedule;
 
+#[derive(Default)]
 pub(crate) struct Owners {
     pub(crate) verdict: Verdict,
     owners: usize,
@@ -25,7 +26,7 @@ impl Owners {
     pub(crate) fn new(schedule: &Schedule) -> Self {
         let owners = schedule.initial_members().min(3);
         let racks = owners.min(schedule.zones as usize);
-        Self { verdict: Verdict::default(), owners, racks, judged: BTreeSet::new() }
+        Self { owners, racks, ..Self::default() }
     }
 
     pub(crate) fn on_record(&mut self, record: &ClusterRecord) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::{Seen, Written};
-use quoit_ring::{ConflictPolicy, HybridTime};
+use quoit_ring::HybridTime;
 
 use super::{LastContext, Ledger, table_key};
 use crate::invariants::lines::Held;
@@ -44,7 +44,7 @@ impl Ledger {
     /// acknowledged before the put began. Then the key has changed, even if the write was replaced since.
     fn written_between(&self, operation: &Operation, given_us: u64) -> Option<&u32> {
         let began_us = self.began_us(operation.id);
-        let is_register = self.tables[operation.table as usize].policy == ConflictPolicy::Register;
+        let is_register = self.is_register(operation.table);
         self.keys[&table_key(operation)].acknowledged.iter().find(|id| {
             let write = &self.writes[id];
             // In a `register` table, the deletion of an absent key need not change its state.

@@ -1,7 +1,5 @@
 //! Values with a time to live: until when a read must return them, and from when on it must not.
 
-use quoit_ring::ConflictPolicy;
-
 use super::{Ledger, TableKey, Write};
 use crate::invariants::{Verdict, expiry};
 use crate::plan::Action;
@@ -15,8 +13,7 @@ impl Ledger {
     /// Whether a value may have expired by this time. Its time to live begins no earlier than the
     /// write.
     pub(super) fn may_have_expired(&self, write: &Write, at_us: u64) -> bool {
-        let is_register =
-            self.tables[write.table_key.0 as usize].policy == ConflictPolicy::Register;
+        let is_register = self.is_register(write.table_key.0);
         let early_us = self.register_early_us.filter(|_| is_register).or(self.expiry_error_us);
         match (write.ttl_ms, early_us) {
             (None, _) => false,

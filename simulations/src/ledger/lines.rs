@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use quoit_protocol::Sibling;
 use quoit_protocol::change::Changed;
-use quoit_ring::ConflictPolicy;
 
 use super::{Ledger, TableKey, table_key};
 use crate::invariants::lines::{Held, NEVER_US, Step, Sum, find_fault, find_impossible_sum};
@@ -159,7 +158,7 @@ impl Ledger {
         times: (u64, u64),
         checks: &mut Checks,
     ) {
-        if self.tables[table_key.0 as usize].policy != ConflictPolicy::Register {
+        if !self.is_register(table_key.0) {
             return;
         }
         let verdict = &mut checks.register_lines;
@@ -186,7 +185,7 @@ impl Ledger {
         operation: u32,
         now: u64,
     ) {
-        let is_register = self.tables[table_key.0 as usize].policy == ConflictPolicy::Register;
+        let is_register = self.is_register(table_key.0);
         if let Some(held @ Held::Value(_)) =
             held(siblings).filter(|_| is_register && !self.is_counter(table_key))
         {
@@ -207,8 +206,7 @@ impl Ledger {
         let mut lines = self.lines.readings.clone();
         lines.values_mut().flatten().for_each(|step| *step = step.narrowed(moments));
         for (id, write) in &self.writes {
-            let table = &self.tables[write.table_key.0 as usize];
-            if table.policy != ConflictPolicy::Register || write.refused {
+            if !self.is_register(write.table_key.0) || write.refused {
                 continue;
             }
             let after = if write.deletes() { Held::Nothing } else { Held::Value(*id) };

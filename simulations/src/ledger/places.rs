@@ -3,7 +3,6 @@
 
 use super::{Ledger, TableKey, Write};
 use crate::plan::Place;
-use crate::workloads;
 
 impl Ledger {
     /// Records where a part of an operation was coordinated.
@@ -62,8 +61,7 @@ impl Ledger {
 
     /// Whether the value comes from a write that a replica in this datacenter must have when it counts again after a loss.
     pub(crate) fn concerns(&self, value: &[u8], datacenter: u32) -> bool {
-        let id = workloads::read_value(value).map(|(id, _)| id);
-        let place = id.and_then(|id| self.writes.get(&id)?.place);
+        let place = self.write_of(value).and_then(|write| write.place);
         place.is_none_or(|place| place.concerns(datacenter))
     }
 }

@@ -25,15 +25,9 @@ impl Ledger {
     ) {
         let began = self.began_us(operation.id);
         let table_key = table_key(operation);
-        let key = workloads::key(operation.key);
         let read = self.read_of(table_key, &got.siblings, checks);
-        let vector = contexts::check(
-            &mut checks.contexts,
-            truth,
-            (table_key.0, &key),
-            &got.siblings,
-            &got.context,
-        );
+        let vector =
+            contexts::check(&mut checks.contexts, truth, table_key, &got.siblings, &got.context);
         self.on_register_read(table_key, &got.siblings, Some(operation.id), (began, now), checks);
         let table = self.tables[table_key.0 as usize].clone();
         let extent = Extent::of(&got.siblings, &got.context);
@@ -127,8 +121,7 @@ impl Ledger {
             self.on_register_scan(table_key, siblings, operation.id, now);
             let extent = item.map_or(Extent::All, |item| Extent::of(siblings, &item.context));
             if let Some(item) = item.filter(|item| !item.context.is_empty()) {
-                let of = (operation.table, &name);
-                contexts::check(&mut checks.contexts, truth, of, siblings, &item.context);
+                contexts::check(&mut checks.contexts, truth, table_key, siblings, &item.context);
             }
             let reached =
                 page.after.as_ref().is_none_or(|after| match scans::is_descending(operation) {
@@ -154,14 +147,7 @@ impl Ledger {
         checks: &mut Checks,
         truth: &Truth,
     ) {
-        let key = workloads::key(table_key.1);
-        contexts::check(
-            &mut checks.contexts,
-            truth,
-            (table_key.0, &key),
-            &got.siblings,
-            &got.context,
-        );
+        contexts::check(&mut checks.contexts, truth, table_key, &got.siblings, &got.context);
         let read = self.read_of(table_key, &got.siblings, checks);
         self.on_register_read(table_key, &got.siblings, None, (began, now), checks);
         let table = self.tables[table_key.0 as usize].clone();

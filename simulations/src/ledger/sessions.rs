@@ -11,7 +11,6 @@ use super::{Ledger, TableKey, table_key};
 use crate::invariants::contexts::{self, Truth};
 use crate::invariants::{Checks, Verdict, reads};
 use crate::plan::Operation;
-use crate::workloads;
 
 impl Ledger {
     /// Records that a session read begins, and returns the version vector that its result must
@@ -33,8 +32,7 @@ impl Ledger {
         truth: &Truth,
     ) {
         let table_key = table_key(operation);
-        let name = (table_key.0, &workloads::key(operation.key));
-        contexts::check(&mut checks.contexts, truth, name, &got.siblings, &got.context);
+        contexts::check(&mut checks.contexts, truth, table_key, &got.siblings, &got.context);
         let read = self.read_of(table_key, &got.siblings, checks);
         let asked = self.session_reads.remove(&operation.id).expect("the operation has begun");
         // If what the session has seen is lost, the nodes return what all replicas have together.
