@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::Schedule;
+use crate::plan::{Operation, Schedule};
 use crate::report::Report;
 use crate::run::run;
 
@@ -32,21 +32,24 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
     let number = best.violation.as_ref()?.number;
     let mut shrinker = Shrinker { number, best, runs: 1, runs_max };
     loop {
-        let before = shrinker.size();
+        let before = shrinker.schedule().clone();
         shrinker.cut_tail();
-        shrinker.cut_faults();
-        shrinker.cut_changes();
-        shrinker.cut_commands();
-        shrinker.cut_tables();
-        shrinker.cut_keys();
-        shrinker.cut_operations();
-        shrinker.cut_item_operations();
-        shrinker.cut_tracking();
-        shrinker.cut_transactions();
-        shrinker.cut_objects();
-        shrinker.cut_volumes();
+        shrinker.cut_list(|it| Some(&mut it.faults));
+        shrinker.cut_list(|it| Some(&mut it.changes));
+        shrinker.cut_list(|it| Some(&mut it.membership.commands));
+        shrinker.cut_list(|it| Some(&mut it.membership.faults));
+        shrinker.cut_groups(|operation| operation.table);
+        shrinker.cut_groups(|operation| operation.key);
+        shrinker.cut_list(|it| Some(&mut it.operations));
+        shrinker.cut_list(|it| Some(&mut it.extras.items.as_mut()?.operations));
+        shrinker.cut_list(|it| Some(&mut it.extras.tracking.as_mut()?.changes));
+        shrinker.cut_list(|it| Some(&mut it.extras.tracking.as_mut()?.queries));
+        shrinker.cut_list(|it| Some(&mut it.extras.transactions.as_mut()?.calls));
+        shrinker.cut_list(|it| Some(&mut it.extras.transactions.as_mut()?.operations));
+        shrinker.cut_list(|it| Some(&mut it.extras.objects.as_mut()?.operations));
+        shrinker.cut_list(|it| Some(&mut it.extras.volumes.as_mut()?.operations));
         shrinker.cut_machines();
-        if shrinker.size() == before || shrinker.runs >= runs_max {
+        if *shrinker.schedule() == before || shrinker.runs >= runs_max {
             return Some(Shrunk { report: shrinker.best, runs: shrinker.runs });
         }
     }
@@ -55,25 +58,6 @@ pub fn shrink(schedule: &Schedule, runs_max: u32) -> Option<Shrunk> {
 impl Shrinker {
     fn schedule(&self) -> &Schedule {
         &self.best.schedule
-    }
-
-    fn size(&self) -> usize {
-        let schedule = self.schedule();
-        schedule.operations.len()
-            + schedule.item_operations().len()
-            + schedule.faults.len()
-            + schedule.changes.len()
-            + schedule.membership.commands.len()
-            + schedule.membership.faults.len()
-            + schedule.extras.tracking.as_ref().map_or(0, |it| it.changes.len() + it.queries.len())
-            + schedule
-                .extras
-                .transactions
-                .as_ref()
-                .map_or(0, |it| it.calls.len() + it.operations.len())
-            + schedule.extras.objects.as_ref().map_or(0, |it| it.operations.len())
-            + schedule.extras.volumes.as_ref().map_or(0, |it| it.operations.len())
-            + schedule.machines.len()
     }
 
     /// Plays a schedule, and keeps it if it violates the same invariant. Another violation does not
@@ -109,14 +93,14 @@ impl Shrinker {
     /// parts.
     fn cut<T: Clone>(
         &mut self,
-        get: impl Fn(&Schedule) -> Vec<T>,
+        get: impl Fn(&mut Schedule) -> Vec<T>,
         set: impl Fn(&mut Schedule, Vec<T>),
     ) {
-        let mut part = get(self.schedule()).len().div_ceil(2);
+        let mut part = get(&mut self.best.schedule).len().div_ceil(2);
         while part > 0 {
             let mut at = 0;
-            while at < get(self.schedule()).len() {
-                let mut list = get(self.schedule());
+            while at < get(&mut self.best.schedule).len() {
+                let mut list = get(&mut self.best.schedule);
                 list.drain(at..(at + part).min(list.len()));
                 let mut schedule = self.schedule().clone();
                 set(&mut schedule, list);
@@ -128,85 +112,20 @@ impl Shrinker {
         }
     }
 
-    fn cut_faults(&mut self) {
-        self.cut(|it| it.faults.clone(), |it, faults| it.faults = faults);
-    }
-
-    fn cut_changes(&mut self) {
-        self.cut(|it| it.changes.clone(), |it, changes| it.changes = changes);
-    }
-
-    fn cut_commands(&mut self) {
+    /// Removes entries of a list, if the schedule has that list.
+    fn cut_list<T: Clone>(&mut self, list: fn(&mut Schedule) -> Option<&mut Vec<T>>) {
         self.cut(
-            |it| it.membership.commands.clone(),
-            |it, commands| it.membership.commands = commands,
-        );
-        self.cut(|it| it.membership.faults.clone(), |it, faults| it.membership.faults = faults);
-    }
-
-    fn cut_operations(&mut self) {
-        self.cut(|it| it.operations.clone(), |it, operations| it.operations = operations);
-    }
-
-    fn cut_item_operations(&mut self) {
-        self.cut(
-            |it| it.item_operations().to_vec(),
-            |it, left| it.extras.items.iter_mut().for_each(|it| it.operations.clone_from(&left)),
+            |it| list(it).cloned().unwrap_or_default(),
+            |it, left| *list(it).expect("the list has had entries") = left,
         );
     }
 
-    fn cut_tracking(&mut self) {
+    /// Removes all operations of some groups, such as tables or keys.
+    fn cut_groups(&mut self, group_of: fn(&Operation) -> u32) {
         self.cut(
-            |it| it.extras.tracking.as_ref().map_or(Vec::new(), |it| it.changes.clone()),
-            |it, left| it.extras.tracking.iter_mut().for_each(|it| it.changes.clone_from(&left)),
+            |it| BTreeSet::from_iter(it.operations.iter().map(group_of)).into_iter().collect(),
+            |it, left| it.operations.retain(|operation| left.contains(&group_of(operation))),
         );
-        self.cut(
-            |it| it.extras.tracking.as_ref().map_or(Vec::new(), |it| it.queries.clone()),
-            |it, left| it.extras.tracking.iter_mut().for_each(|it| it.queries.clone_from(&left)),
-        );
-    }
-
-    fn cut_transactions(&mut self) {
-        self.cut(
-            |it| it.extras.transactions.as_ref().map_or(Vec::new(), |it| it.calls.clone()),
-            |it, left| it.extras.transactions.iter_mut().for_each(|it| it.calls.clone_from(&left)),
-        );
-        self.cut(
-            |it| it.extras.transactions.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
-            |it, left| {
-                it.extras.transactions.iter_mut().for_each(|it| it.operations.clone_from(&left))
-            },
-        );
-    }
-
-    fn cut_objects(&mut self) {
-        self.cut(
-            |it| it.extras.objects.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
-            |it, left| it.extras.objects.iter_mut().for_each(|it| it.operations.clone_from(&left)),
-        );
-    }
-
-    fn cut_volumes(&mut self) {
-        self.cut(
-            |it| it.extras.volumes.as_ref().map_or(Vec::new(), |it| it.operations.clone()),
-            |it, left| it.extras.volumes.iter_mut().for_each(|it| it.operations.clone_from(&left)),
-        );
-    }
-
-    fn cut_tables(&mut self) {
-        let used = |it: &Schedule| {
-            let tables: BTreeSet<u32> = it.operations.iter().map(|it| it.table).collect();
-            tables.into_iter().collect::<Vec<u32>>()
-        };
-        self.cut(used, |it, tables| it.operations.retain(|it| tables.contains(&it.table)));
-    }
-
-    fn cut_keys(&mut self) {
-        let used = |it: &Schedule| {
-            let keys: BTreeSet<u32> = it.operations.iter().map(|it| it.key).collect();
-            keys.into_iter().collect::<Vec<u32>>()
-        };
-        self.cut(used, |it, keys| it.operations.retain(|it| keys.contains(&it.key)));
     }
 
     /// Removes the last machine, and the faults and commands that name it.
