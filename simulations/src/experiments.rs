@@ -47,40 +47,28 @@ pub struct Setting<'a> {
 #[error("{0}")]
 pub struct SettingError(String);
 
-/// The experiments.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The experiments. The comments of the variants are the texts of `--help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Experiment {
-    /// See [`balance`].
+    /// How evenly the ring is divided among the members.
     Balance,
-    /// See [`movement`].
+    /// How much data moves when members join and leave.
     Movement,
-    /// See [`membership`].
+    /// How much data the plans of membership changes move.
     Membership,
-    /// See [`convergence`].
+    /// How long gossip takes to inform all members.
     Convergence,
-    /// See [`scale`].
+    /// How long it takes to restore all replicas after the loss of a member.
     Scale,
-    /// See [`availability`].
+    /// How many requests fail while members are down.
     Availability,
-    /// See [`durability`].
+    /// Whether drawn failures lose data as often as `quoit durability` calculates.
     Durability,
-    /// See [`fleet`].
+    /// Availability, traffic and limits of clusters with 100 to 10,000 members.
     Fleet,
 }
 
 impl Experiment {
-    /// All experiments.
-    pub const ALL: [Self; 8] = [
-        Self::Balance,
-        Self::Movement,
-        Self::Membership,
-        Self::Convergence,
-        Self::Scale,
-        Self::Availability,
-        Self::Durability,
-        Self::Fleet,
-    ];
-
     /// The default numbers of members, and the smallest and the greatest one that is allowed.
     fn sizes(self) -> (&'static [usize], usize, usize) {
         match self {

@@ -90,7 +90,7 @@ struct ShrinkOptions {
 struct ExperimentOptions {
     /// The experiment.
     #[arg(value_enum)]
-    name: ExperimentName,
+    name: Experiment,
     /// Numbers of members, such as 10,100,1000: one row each.
     #[arg(long, value_delimiter = ',')]
     sizes: Vec<usize>,
@@ -103,26 +103,6 @@ struct ExperimentOptions {
     /// Write a plot to this file as SVG.
     #[arg(long)]
     svg: Option<PathBuf>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum ExperimentName {
-    /// How evenly the ring is divided among the members.
-    Balance,
-    /// How much data moves when members join and leave.
-    Movement,
-    /// How much data the plans of membership changes move.
-    Membership,
-    /// How long gossip takes to inform all members.
-    Convergence,
-    /// How long it takes to restore all replicas after the loss of a member.
-    Scale,
-    /// How many requests fail while members are down.
-    Availability,
-    /// Whether drawn failures lose data as often as `quoit durability` calculates.
-    Durability,
-    /// Availability, traffic and limits of clusters with 100 to 10,000 members.
-    Fleet,
 }
 
 // Selects the runs that a seed stands for. This is no doc comment, because clap would show it as the
@@ -238,19 +218,9 @@ fn main() -> ExitCode {
 }
 
 fn run_experiment(options: &ExperimentOptions) -> Result<(), String> {
-    let experiment = match options.name {
-        ExperimentName::Balance => Experiment::Balance,
-        ExperimentName::Movement => Experiment::Movement,
-        ExperimentName::Membership => Experiment::Membership,
-        ExperimentName::Convergence => Experiment::Convergence,
-        ExperimentName::Scale => Experiment::Scale,
-        ExperimentName::Availability => Experiment::Availability,
-        ExperimentName::Durability => Experiment::Durability,
-        ExperimentName::Fleet => Experiment::Fleet,
-    };
     let (sizes, seed) = (options.sizes.clone(), options.seed);
     let setting = Setting { sizes, seed, seconds: &processor_seconds };
-    let table = experiment.make(&setting).map_err(|error| error.to_string())?;
+    let table = options.name.make(&setting).map_err(|error| error.to_string())?;
     print!("{table}");
     let write = |path: &PathBuf, text: String| {
         std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))

@@ -1,6 +1,7 @@
 //! The experiments agree with theory. This is a program of its own, because the faulty copy of `quoit-planted` cannot build
 //! the tests in `runs`.
 
+use clap::ValueEnum;
 use quoit_simulations::experiments::table::{Cell, Table};
 use quoit_simulations::experiments::{Experiment, Setting};
 
@@ -99,7 +100,7 @@ fn a_large_cluster_is_as_available_as_theory_says_and_meets_the_limit_of_gossip_
 
 #[test]
 fn a_number_of_members_out_of_range_is_an_error() {
-    for experiment in Experiment::ALL {
+    for experiment in Experiment::value_variants() {
         for size in [0, 1, 1_000_000] {
             let setting = Setting { sizes: vec![size], seed: 1, seconds: &|| 0.0 };
             let error = experiment.make(&setting).expect_err("out of range").to_string();

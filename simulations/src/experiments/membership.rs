@@ -4,11 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use quoit_ring::assignment::initial_record;
 use quoit_ring::layout::{Plan, Staged, plan, planned_owners};
-use quoit_ring::{ClusterId, ClusterRecord, Member, NodeId, RingKey, VnodeCount};
+use quoit_ring::{ClusterRecord, NodeId};
 
-use super::placement::{REPLICATION, fitting, members};
+use super::placement::{REPLICATION, fitting, members, record_of};
 use super::table::{Cell, Table};
 
 /// One row for each number of members.
@@ -39,17 +38,12 @@ pub(super) fn make(sizes: &[usize], seconds: &dyn Fn() -> f64) -> Table {
     }
 }
 
-fn record(members: Vec<Member>, vnodes: VnodeCount) -> ClusterRecord {
-    initial_record(ClusterId(1), RingKey(1, 2), vnodes, REPLICATION as u8, members)
-        .expect("the members are sound")
-}
-
 fn row(size: usize, seconds: &dyn Fn() -> f64) -> Vec<Cell> {
     let vnodes = fitting(size);
     let seats = (vnodes.get() as usize * REPLICATION) as f64;
     let all = members(size + 1);
-    let present = record(all[..size].to_vec(), vnodes);
-    let half = record(all[..size / 2].to_vec(), vnodes);
+    let present = record_of(size, vnodes, REPLICATION as u8);
+    let half = record_of(size / 2, vnodes, REPLICATION as u8);
     let joining: Vec<Staged> = all[size / 2..size].iter().cloned().map(Staged::Join).collect();
 
     let before = seconds();
