@@ -1,29 +1,17 @@
 //! A batch of seeds keeps all invariants, and contains enough operations, faults and checks to mean
 //! something.
 
-use std::collections::{BTreeMap, BTreeSet};
+use quoit_simulations::plan::Profile;
 
-use quoit_simulations::plan::{self, Profile};
-use quoit_simulations::run::run;
+use crate::reports::{checks, play_seeds, totals};
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_batch_of_seeds_keeps_every_invariant() {
-    let mut faults: BTreeSet<&'static str> = BTreeSet::new();
-    let mut outcomes: BTreeMap<&'static str, u64> = BTreeMap::new();
-    let mut checked: BTreeMap<u8, u64> = BTreeMap::new();
-    for seed in 0..120 {
-        let report = run(&plan::draw(seed, Profile::Swarm), false);
-        assert_eq!(report.violation, None, "seed {seed}:\n{report}");
-        faults.extend(report.tally.faults.keys());
-        for (outcome, count) in &report.tally.outcomes {
-            *outcomes.entry(outcome).or_default() += count;
-        }
-        for line in &report.lines {
-            let checks = line.verdict.as_ref().map_or(0, |verdict| verdict.checks);
-            *checked.entry(line.number).or_default() += checks;
-        }
-    }
+    let reports = play_seeds(0..120, Profile::Swarm);
+    let faults = totals(&reports, |it| &it.faults);
+    let outcomes = totals(&reports, |it| &it.outcomes);
+    let checked = checks(&reports);
     assert!(faults.len() >= 24, "the swarm makes faults of many kinds: {faults:?}");
     assert!(outcomes["written"] > 10_000 && outcomes["read"] > 10_000, "{outcomes:?}");
     assert!(outcomes["unknown"] > 100, "{outcomes:?}");

@@ -10,6 +10,7 @@ mod moves;
 mod objects;
 mod plans;
 mod registers;
+mod reports;
 mod scenarios;
 mod scripted;
 mod transactions;

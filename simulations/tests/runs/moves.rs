@@ -2,14 +2,15 @@
 //! write, bring deleted data back, or stop a change forever. The faults begin at moments of the
 //! moves, so they meet them whatever the timing of a run is.
 
-use quoit_ring::ConflictPolicy::{self, Latest, Siblings};
+use quoit_ring::ConflictPolicy::{Latest, Siblings};
 use quoit_simulations::plan::Command::{Apply, Cancel, Join, Leave, Lose, Remove};
 use quoit_simulations::plan::{
     self, Action, Command, Fault, Kind, Machine, Moment, MoveFault, PlannedCommand, PlannedFault,
     Profile, Rarities, Role, Schedule, Strike, Table,
 };
 use quoit_simulations::report::Report;
-use quoit_simulations::run::run;
+
+use crate::reports::play;
 
 /// Number of runs of each test.
 const SEEDS: u64 = 2;
@@ -17,17 +18,13 @@ const SEEDS: u64 = 2;
 const INITIAL: usize = 3;
 const MACHINES: usize = 6;
 
-fn table(policy: ConflictPolicy) -> Table {
-    Table { policy, replication: 3, read: 2, write: 2, ttl_ms: None, sloppy: false }
-}
-
 /// A run of 40 s with three members, three machines outside, mixed operations, and no faults.
 fn calm(seed: u64) -> Schedule {
     let mut schedule = plan::draw(seed, Profile::Only(Kind::Members));
     let machine = Machine { offset_ms: 0, drift_ppm: 0, sync_us: 1_000, read_us: 0 };
     schedule.machines = vec![machine; MACHINES];
     schedule.zones = 3;
-    schedule.tables = vec![table(Siblings), table(Latest)];
+    schedule.tables = vec![Table::majorities(Siblings, 3), Table::majorities(Latest, 3)];
     schedule.operations.retain(|operation| operation.table < 2);
     schedule.rarities =
         Rarities { repair_interval_ms: 500, settle_behind_ms: 200, ..Rarities::default() };
@@ -75,8 +72,7 @@ fn check(prepare: impl Fn(&mut Schedule)) -> Vec<Report> {
     for seed in 0..SEEDS {
         let mut schedule = calm(seed);
         prepare(&mut schedule);
-        let report = run(&schedule, false);
-        assert_eq!(report.violation, None, "seed {seed}:\n{report}");
+        let report = play(&schedule);
         assert!(report.tally.moved_seats > 0, "seed {seed}: no seat has moved\n{report}");
         reports.push(report);
     }
@@ -327,7 +323,7 @@ fn writes_that_fallbacks_hold_for_a_leaving_member_reach_the_owners() {
 #[ignore = "slow: .ci/run scenarios"]
 fn snapshots_that_are_made_during_moves_have_all_data_together() {
     check(|schedule| {
-        schedule.tables = vec![Table { replication: 1, read: 1, write: 1, ..table(Siblings) }];
+        schedule.tables = vec![Table::majorities(Siblings, 1)];
         schedule.operations.retain(|operation| operation.at_ms < 10_000);
         for operation in &mut schedule.operations {
             (operation.table, operation.key) = (0, operation.id % 60);
@@ -355,7 +351,7 @@ fn full_disks_delay_a_move_and_do_not_break_it() {
 #[ignore = "slow: .ci/run scenarios"]
 fn a_table_without_replicas_moves_under_load_and_each_write_has_an_outcome() {
     let reports = check(|schedule| {
-        schedule.tables = vec![Table { replication: 1, read: 1, write: 1, ..table(Siblings) }];
+        schedule.tables = vec![Table::majorities(Siblings, 1)];
         for operation in &mut schedule.operations {
             (operation.table, operation.key) = (0, operation.key % 4);
             operation.action = if operation.id % 3 == 0 { Action::Get } else { Action::Replace };

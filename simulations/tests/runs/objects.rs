@@ -1,25 +1,16 @@
 //! Clients that pause and die use a bucket and an ordered table, beside the workers.
 
-use std::collections::BTreeMap;
+use quoit_simulations::plan::{Kind, Profile};
 
-use quoit_simulations::plan::{self, Kind, Profile};
-use quoit_simulations::run::run;
+use crate::reports::{checks, play_seed, play_seeds, totals};
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn objects_are_whole_and_listed_and_their_space_returns() {
-    let (mut counts, mut checks) = (BTreeMap::<&str, u64>::new(), BTreeMap::<u8, u64>::new());
-    for (seed, kind) in [(8, Kind::Objects), (43, Kind::Objects), (1, Kind::Codes)] {
-        let report = run(&plan::draw(seed, Profile::Only(kind)), false);
-        assert_eq!(report.violation, None, "seed {seed}:\n{report}");
-        for (name, count) in &report.tally.objects {
-            *counts.entry(*name).or_default() += count;
-        }
-        for line in &report.lines {
-            *checks.entry(line.number).or_default() +=
-                line.verdict.as_ref().map_or(0, |it| it.checks);
-        }
-    }
+    let mut reports = play_seeds([8, 43], Profile::Only(Kind::Objects));
+    reports.push(play_seed(1, Profile::Only(Kind::Codes)));
+    let counts = totals(&reports, |it| &it.objects);
+    let checks = checks(&reports);
     // Otherwise the runs would prove little.
     let least = [
         ("done", 200),

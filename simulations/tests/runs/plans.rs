@@ -2,15 +2,15 @@
 
 use quoit_simulations::features::Feature;
 use quoit_simulations::plan::{self, Extras, Profile, Schedule};
-use quoit_simulations::run::run;
+
+use crate::reports::play;
 
 /// Plays a seed, and checks that its run still has the features that it was chosen for.
 #[track_caller]
 fn check(seed: u64, features: &[Feature]) {
     // Extras change the order of events, for which these seeds were chosen.
     let schedule = Schedule { extras: Extras::default(), ..plan::draw(seed, Profile::Wide) };
-    let report = run(&schedule, false);
-    assert_eq!(report.violation, None, "{report}");
+    let report = play(&schedule);
     let has_all = features.iter().all(|feature| feature.has_occurred(&report));
     assert!(has_all, "the seed has another run: {report}");
 }

@@ -1,9 +1,8 @@
 //! Clients change keys of `register` tables while nodes restart, lose disks and change their owners.
 
-use std::collections::BTreeMap;
+use quoit_simulations::plan::{Kind, Profile};
 
-use quoit_simulations::plan::{self, Kind, Profile};
-use quoit_simulations::run::run;
+use crate::reports::{checks, play_seed, play_seeds, totals};
 
 /// Number of the invariant that the changes of each key form one line.
 const LINES: u8 = 25;
@@ -11,19 +10,10 @@ const LINES: u8 = 25;
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn changes_of_register_tables_form_one_line() {
-    let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut checks = 0;
     let seeds = 40;
-    for seed in 0..seeds {
-        let report = run(&plan::draw(seed, Profile::Only(Kind::Registers)), false);
-        assert_eq!(report.violation, None, "seed {seed}:\n{report}");
-        for (outcome, count) in &report.tally.outcomes {
-            *outcomes.entry(*outcome).or_default() += count;
-        }
-        let line = report.lines.iter().find(|line| line.number == LINES);
-        let verdict = line.and_then(|line| line.verdict.as_ref().ok());
-        checks += verdict.map_or(0, |verdict| verdict.checks);
-    }
+    let reports = play_seeds(0..seeds, Profile::Only(Kind::Registers));
+    let outcomes = totals(&reports, |it| &it.outcomes);
+    let checks = checks(&reports)[&LINES];
     // Otherwise the runs would prove little.
     let is_common = |outcome: &str| outcomes.get(outcome).copied().unwrap_or_default() > 10 * seeds;
     assert!(is_common("read") && is_common("written") && is_common("not changed"), "{outcomes:?}");
@@ -34,6 +24,5 @@ fn changes_of_register_tables_form_one_line() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn repair_of_a_reserved_key_may_put_hybrid_time_ahead_once() {
-    let report = run(&plan::draw(60_011_804, Profile::Wide), false);
-    assert_eq!(report.violation, None, "{report}");
+    play_seed(60_011_804, Profile::Wide);
 }

@@ -11,6 +11,8 @@ use quoit_simulations::plan::{
 };
 use quoit_simulations::run::run;
 
+use crate::reports::play;
+
 /// Seeds of the swarm that once failed, and the bug that each one found.
 const SEEDS: [(u64, &str); 13] = [
     (
@@ -144,15 +146,10 @@ fn seeds_that_once_failed_keep_every_invariant() {
     }
 }
 
-fn check(schedule: &Schedule) {
-    let report = run(schedule, false);
-    assert_eq!(report.violation, None, "{report}");
-}
-
 /// From a planted bug: a quorum counted as reached with one answer too few (invariant 5, seed 2).
 #[test]
 fn a_read_includes_a_write_that_was_just_acknowledged() {
-    check(&Schedule {
+    play(&Schedule {
         seed: 2,
         vnodes: 256,
         zones: 1,
@@ -166,14 +163,7 @@ fn a_read_includes_a_write_that_was_just_acknowledged() {
             Machine { offset_ms: -1211, drift_ppm: 16, sync_us: 1316, read_us: 0 },
         ],
         network: Network { delay_us_min: 87, delay_us_mean: 3000, loss_ppm: 0 },
-        tables: vec![Table {
-            policy: Siblings,
-            replication: 3,
-            read: 2,
-            write: 2,
-            ttl_ms: None,
-            sloppy: false,
-        }],
+        tables: vec![Table::majorities(Siblings, 3)],
         clients: 5,
         rarities: Rarities {
             operations_max: 31,
@@ -201,16 +191,8 @@ fn a_read_includes_a_write_that_was_just_acknowledged() {
             at_ms: 6998,
             fault: FailSyncs { node: 2, count: 1, for_ms: 4057 },
         }],
-        changes: vec![],
-        membership: plan::Membership::default(),
-        handles: vec![],
         bucket_ends_ms: plan::BUCKET_ENDS_MS,
-        bounds: plan::Bounds::default(),
-        extras: Default::default(),
-        forms_slowly: false,
-        periodic_ms: 0,
-        expects_loss: false,
-        datacenters: None,
+        ..Schedule::default()
     });
 }
 
@@ -224,8 +206,7 @@ fn hints_that_are_hours_old_bring_no_deleted_data_back() {
     const MINUTE_MS: u64 = 60_000;
     let minutes = 200;
     let mut schedule = plan::draw(17, Profile::Endurance { minutes });
-    let table =
-        |policy, sloppy| Table { policy, replication: 3, read: 2, write: 2, ttl_ms: None, sloppy };
+    let table = |policy, sloppy| Table { sloppy, ..Table::majorities(policy, 3) };
     schedule.tables = vec![table(Latest, false), table(Siblings, true)];
     let mut random = Random::new(17);
     schedule.operations.retain(|operation| operation.id % 128 == 0);
@@ -239,6 +220,5 @@ fn hints_that_are_hours_old_bring_no_deleted_data_back() {
         fault: Crash { node, power: true, for_ms: for_minutes * MINUTE_MS },
     };
     schedule.faults = vec![away(1, 20, 120), away(3, 60, 60), away(1, 160, 10)];
-    let report = run(&schedule, false);
-    assert_eq!(report.violation, None, "{report}");
+    play(&schedule);
 }
