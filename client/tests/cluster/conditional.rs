@@ -3,22 +3,20 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quoit_client::{Client, ConditionError, ConflictPolicy, Level, TableOptions};
+use quoit_client::{ConditionError, ConflictPolicy, Level, Table};
 use quoit_protocol::ClientRequest;
 use quoit_protocol::condition::{TRACE_MS_BITS, TRACE_MS_MIN};
 use quoit_ring::{HybridTime, WallTime};
 
-use crate::fake::{Authority, FakeCluster, Reaction};
+use crate::fake::{FakeCluster, Reaction};
+use crate::{table_of, with_client, with_table};
 
 /// Time after which the traces of a write and its deletion may be garbage-collected.
 const UNTRACED_MS: u64 = (1 << TRACE_MS_BITS) + TRACE_MS_MIN;
 
 #[tokio::test]
 async fn a_condition_is_refused_where_the_table_cannot_promise_it() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     let error = table.put_if_absent("k", "v").await.unwrap_err();
     assert!(error.to_string().contains("keeps only the latest write"), "{error}");
     assert!(!error.is_unknown());
@@ -26,17 +24,16 @@ async fn a_condition_is_refused_where_the_table_cannot_promise_it() {
 
 #[tokio::test]
 async fn a_conditional_put_raises_levels_at_which_it_would_miss_other_writers() {
-    let authority = Authority::new();
     let asked = Arc::new(Mutex::new(Vec::new()));
     let levels = Arc::clone(&asked);
-    let cluster = FakeCluster::start(&authority, 3, move |_, request| {
+    let (_cluster, client) = with_client(3, move |_, request| {
         if let Some(head) = request.head() {
             levels.lock().unwrap().push((matches!(request, ClientRequest::Write(_)), head.level));
         }
         Reaction::Serve
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let names = table_of_siblings(&client).await;
+    })
+    .await;
+    let names = table_of(&client, ConflictPolicy::Siblings).await;
     // R + W > N holds for both handles, but the read of the first would miss the write of the second.
     let first = names.clone().with_read_level(Level::One).with_write_level(Level::All);
     let second = names.with_read_level(Level::All).with_write_level(Level::One);
@@ -58,10 +55,7 @@ async fn a_conditional_put_raises_levels_at_which_it_would_miss_other_writers() 
 
 #[tokio::test]
 async fn a_key_that_was_never_written_counts_as_unchanged_only_while_deletions_leave_traces() {
-    let authority = Authority::new();
-    let (cluster, now_ms) = with_clock(&authority, 0);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let names = table_of_siblings(&client).await;
+    let (_cluster, names, now_ms) = with_clock(0).await;
     let old = names.get("alice").await.unwrap().context;
     assert!(old.is_none());
     // Another client may have written and deleted the key since, and the key would look the same.
@@ -74,22 +68,19 @@ async fn a_key_that_was_never_written_counts_as_unchanged_only_while_deletions_l
 
 #[tokio::test]
 async fn a_conditional_put_that_outlasts_the_traces_of_deletions_is_not_known_to_be_the_only_one() {
-    let authority = Authority::new();
     for (write_ms, is_known) in [(1_000, true), (UNTRACED_MS, false)] {
-        let (cluster, _) = with_clock(&authority, write_ms);
-        let client = cluster.builder(&authority).connect().await.unwrap();
-        let names = table_of_siblings(&client).await;
+        let (_cluster, names, _) = with_clock(write_ms).await;
         let outcome = names.put_if_absent("alice", "account 17").await;
         let is_contended = matches!(outcome, Err(ConditionError::Contended(_)));
         assert_eq!((outcome.is_ok(), is_contended), (is_known, !is_known), "{outcome:?}");
     }
 }
 
-/// A cluster in which each write takes `write_ms`, and the time of its reads in milliseconds.
-fn with_clock(authority: &Authority, write_ms: u64) -> (FakeCluster, Arc<AtomicU64>) {
+/// A cluster in which each write takes `write_ms`, a table of siblings, and the time of its reads in milliseconds.
+async fn with_clock(write_ms: u64) -> (FakeCluster, Table, Arc<AtomicU64>) {
     let now_ms = Arc::new(AtomicU64::new(1 << TRACE_MS_BITS));
     let clock = Arc::clone(&now_ms);
-    let cluster = FakeCluster::start(authority, 3, move |_, request| match request {
+    let (cluster, client) = with_client(3, move |_, request| match request {
         ClientRequest::Get(_) => {
             Reaction::ServeAt(HybridTime::at(WallTime(clock.load(Ordering::Relaxed))))
         }
@@ -98,12 +89,7 @@ fn with_clock(authority: &Authority, write_ms: u64) -> (FakeCluster, Arc<AtomicU
             Reaction::Serve
         }
         _ => Reaction::Serve,
-    });
-    (cluster, now_ms)
-}
-
-async fn table_of_siblings(client: &Client) -> quoit_client::Table {
-    let options = TableOptions { policy: ConflictPolicy::Siblings, ..TableOptions::default() };
-    client.create_table("names", options).await.expect("all are up");
-    client.table("names").await.expect("it was made")
+    })
+    .await;
+    (cluster, table_of(&client, ConflictPolicy::Siblings).await, now_ms)
 }

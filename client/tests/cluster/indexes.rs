@@ -12,7 +12,8 @@ use quoit_client::{Context, IntoKey};
 use quoit_protocol::ClientRequest;
 use tokio::sync::Semaphore;
 
-use crate::fake::{Authority, FakeCluster, Reaction};
+use crate::fake::{FakeCluster, Reaction};
+use crate::with_table;
 
 fn order(day: u32, note: &str) -> Bytes {
     format!(r#"{{"user":"ann","day":{day},"note":"{note}"}}"#).into()
@@ -20,14 +21,13 @@ fn order(day: u32, note: &str) -> Bytes {
 
 /// A table with the items `k0` to `k9` and their entries. The semaphore gets a permit for each query.
 async fn start() -> (FakeCluster, Index, Arc<Semaphore>) {
-    let (authority, queries) = (Authority::new(), Arc::new(Semaphore::new(0)));
+    let queries = Arc::new(Semaphore::new(0));
     let counted = Arc::clone(&queries);
-    let cluster = FakeCluster::start(&authority, 1, move |_, request| {
+    let (cluster, table) = with_table(1, move |_, request| {
         counted.add_permits(matches!(request, ClientRequest::QueryIndex(_)).into());
         Reaction::Serve
-    });
-    let client = cluster.builder(&authority).connect().await.expect("the node runs");
-    let table = client.table("t").await.expect("the node has this table");
+    })
+    .await;
     assert!(matches!(table.index("by-user").await, Err(IndexError::Unknown { .. })));
     let field = |pointer: &str| IndexField::Pointer(pointer.to_owned());
     cluster.add_index(IndexDefinition::new(

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context as Task, Poll};
 use std::time::Duration;
 
-use crate::fake::{Authority, FakeCluster, Reaction, failure};
+use crate::fake::{Reaction, failure};
+use crate::with_client;
 use quoit_client::large::{
     LargeReadError, LargeTablesError, LargeValue, LargeValues, PART_BYTES, Swept,
 };
@@ -42,9 +43,7 @@ async fn all(value: &LargeValue) -> Result<Vec<u8>, LargeReadError> {
 
 #[tokio::test]
 async fn a_large_value_is_read_as_written_and_deleted_completely() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (cluster, client) = with_client(1, |_, _| Reaction::Serve).await;
     let films = large_values(&client).await;
     let lengths = [0, 1, PART_BYTES - 1, PART_BYTES, PART_BYTES + 1, 12 * PART_BYTES + 5];
     for length in lengths {
@@ -90,10 +89,9 @@ impl AsyncRead for Breaking {
 
 #[tokio::test]
 async fn a_value_whose_write_fails_is_never_visible_and_its_parts_are_deleted() {
-    let authority = Authority::new();
     let is_full = Arc::new(AtomicBool::new(false));
     let full = Arc::clone(&is_full);
-    let cluster = FakeCluster::start(&authority, 1, move |_, request| match request {
+    let (cluster, client) = with_client(1, move |_, request| match request {
         // Refuse the eleventh part, and the manifest.
         ClientRequest::Write(write)
             if write.value.is_some()
@@ -103,8 +101,8 @@ async fn a_value_whose_write_fails_is_never_visible_and_its_parts_are_deleted() 
             Reaction::Refuse(failure(FailureCode::Invalid, false, "full"))
         }
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let films = large_values(&client).await;
     let error = films.put("film", Breaking(9 * PART_BYTES + 1), None).await.unwrap_err();
     assert_eq!(error.to_string(), "not written: the input cannot be read: the tape is torn");
@@ -120,9 +118,7 @@ async fn a_value_whose_write_fails_is_never_visible_and_its_parts_are_deleted() 
 
 #[tokio::test]
 async fn a_sweep_deletes_old_parts_without_a_manifest() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (cluster, client) = with_client(1, |_, _| Reaction::Serve).await;
     let films = large_values(&client).await;
     let value = bytes(2 * PART_BYTES + 9);
     films.put("kept", &value[..], None).await.unwrap();

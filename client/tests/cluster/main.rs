@@ -17,17 +17,42 @@ use std::time::{Duration, Instant};
 
 use fake::{Authority, CLUSTER, FakeCluster, Reaction, failure};
 use quoit_client::{
-    Client, ClientBuilder, ConnectError, Context, FailureCode, Format, Kind, LastWriter, Level,
-    Max, NodeId, Profile, ReadError, RetryPolicy, ScanRange, Session, StatusError, TableError,
-    TableOptions, TypedError, WriteError, blocking,
+    Client, ClientBuilder, ConflictPolicy, ConnectError, Context, FailureCode, Format, Kind,
+    LastWriter, Level, Max, NodeId, Profile, ReadError, RetryPolicy, ScanRange, Session,
+    StatusError, Table, TableError, TableOptions, TypedError, WriteError, blocking,
 };
 use quoit_protocol::ClientRequest;
 
+/// Starts a cluster of `count` nodes, and connects a client to it.
+async fn with_client(
+    count: u64,
+    react: impl Fn(NodeId, &ClientRequest) -> Reaction + Send + Sync + 'static,
+) -> (FakeCluster, Client) {
+    let authority = Authority::new();
+    let cluster = FakeCluster::start(&authority, count, react);
+    let client = cluster.builder(&authority).connect().await.expect("the nodes run");
+    (cluster, client)
+}
+
+/// Starts a cluster of `count` nodes, and opens its table `t`.
+async fn with_table(
+    count: u64,
+    react: impl Fn(NodeId, &ClientRequest) -> Reaction + Send + Sync + 'static,
+) -> (FakeCluster, Table) {
+    let (cluster, client) = with_client(count, react).await;
+    (cluster, client.table("t").await.expect("the nodes have this table"))
+}
+
+/// Creates a table with this policy.
+async fn table_of(client: &Client, policy: ConflictPolicy) -> Table {
+    let options = TableOptions { policy, ..TableOptions::default() };
+    client.create_table("made", options).await.expect("all nodes are up");
+    client.table("made").await.expect("it was just made")
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_value_is_read_until_it_is_deleted() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (_cluster, client) = with_client(3, |_, _| Reaction::Serve).await;
     let table = client.table("t").await.unwrap();
     let written = table.put("alice", "3 apples", &Context::none()).await.unwrap();
     assert_eq!(written.acknowledged, 2);
@@ -55,10 +80,7 @@ async fn a_client_that_closes_tells_its_node() {
 
 #[tokio::test]
 async fn many_requests_at_once_are_all_answered() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (cluster, table) = with_table(3, |_, _| Reaction::Serve).await;
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..500 {
         let table = table.clone();
@@ -74,10 +96,7 @@ async fn many_requests_at_once_are_all_answered() {
 
 #[tokio::test]
 async fn a_large_value_travels_on_a_stream_of_its_own() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     let value: Vec<u8> = (0..1 << 20).map(|at: u32| at.to_le_bytes()[1]).collect();
     table.put("large", value.clone(), &Context::none()).await.unwrap();
     assert_eq!(table.get("large").await.unwrap().single().unwrap().bytes, value);
@@ -85,10 +104,7 @@ async fn a_large_value_travels_on_a_stream_of_its_own() {
 
 #[tokio::test]
 async fn a_value_over_the_limit_is_not_sent() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     let error = table.put("k", vec![0; (4 << 20) + 1], &Context::none()).await.unwrap_err();
     assert!(!error.is_unknown());
     assert_eq!(
@@ -99,32 +115,28 @@ async fn a_value_over_the_limit_is_not_sent() {
 
 #[tokio::test]
 async fn a_read_survives_a_node_that_hangs_up() {
-    let authority = Authority::new();
     let hung = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&hung);
-    let cluster = FakeCluster::start(&authority, 3, move |_, request| {
+    let (_cluster, table) = with_table(3, move |_, request| {
         let first =
             matches!(request, ClientRequest::Get(_)) && count.fetch_add(1, Ordering::SeqCst) == 0;
         if first { Reaction::Hang } else { Reaction::Serve }
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     assert!(table.get("k").await.unwrap().is_absent());
     assert!(hung.load(Ordering::SeqCst) >= 2);
 }
 
 #[tokio::test]
 async fn a_write_is_unknown_when_its_node_hangs_up_and_sent_again_if_idempotent() {
-    let authority = Authority::new();
     let writes = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&writes);
-    let cluster = FakeCluster::start(&authority, 3, move |_, request| {
+    let (_cluster, table) = with_table(3, move |_, request| {
         let hang = matches!(request, ClientRequest::Write(_))
             && count.fetch_add(1, Ordering::SeqCst).is_multiple_of(2);
         if hang { Reaction::Hang } else { Reaction::Serve }
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     let error = table.put("k", "v", &Context::none()).await.unwrap_err();
     assert!(error.is_unknown(), "{error}");
     assert!(error.to_string().contains("hung up"), "{error}");
@@ -136,12 +148,11 @@ async fn a_write_is_unknown_when_its_node_hangs_up_and_sent_again_if_idempotent(
 
 #[tokio::test]
 async fn a_request_to_a_silent_node_ends_at_its_deadline() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, request| match request {
+    let (_cluster, client) = with_client(1, |_, request| match request {
         ClientRequest::Get(_) | ClientRequest::Write(_) => Reaction::Ignore,
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let table = client.table("t").await.unwrap().with_timeout(Duration::from_millis(200));
     let start = Instant::now();
     let error = table.get("k").await.unwrap_err();
@@ -154,13 +165,11 @@ async fn a_request_to_a_silent_node_ends_at_its_deadline() {
 #[tokio::test]
 #[ignore = "slow: .ci/run scenarios"]
 async fn abandoned_requests_do_not_count_towards_the_limit() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, request| match request {
+    let (_cluster, table) = with_table(1, |_, request| match request {
         ClientRequest::Write(_) => Reaction::Ignore,
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     let none = Context::none();
     for _ in 0..20_000 {
         let write = table.put("k", "v", &none);
@@ -184,13 +193,11 @@ async fn connecting_ends_after_its_timeout() {
 
 #[tokio::test]
 async fn reads_succeed_at_another_node_if_one_sends_garbage() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 2, |node, request| {
+    let (_cluster, table) = with_table(2, |node, request| {
         let bad = node == NodeId(2) && matches!(request, ClientRequest::Get(_));
         if bad { Reaction::Garbage } else { Reaction::Serve }
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     for _ in 0..20 {
         assert!(table.get("k").await.unwrap().is_absent());
     }
@@ -198,10 +205,7 @@ async fn reads_succeed_at_another_node_if_one_sends_garbage() {
 
 #[tokio::test]
 async fn a_damaged_value_is_never_shown() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 2, |_, _| Reaction::Damage);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(2, |_, _| Reaction::Damage).await;
     table.put("k", "v", &Context::none()).await.unwrap();
     let error = table.get("k").await.unwrap_err();
     assert!(matches!(error, ReadError::Damaged { .. }), "{error}");
@@ -209,8 +213,7 @@ async fn a_damaged_value_is_never_shown() {
 
 #[tokio::test]
 async fn a_refusal_says_what_to_do() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, request| match request {
+    let (_cluster, table) = with_table(1, |_, request| match request {
         ClientRequest::Write(_) => {
             Reaction::Refuse(failure(FailureCode::TooManySiblings, false, "32 siblings"))
         }
@@ -218,9 +221,8 @@ async fn a_refusal_says_what_to_do() {
             Reaction::Refuse(failure(FailureCode::Unavailable, false, "n2 and n3 are down"))
         }
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     let error = table.put("k", "v", &Context::none()).await.unwrap_err();
     assert_eq!(error, WriteError::TooManySiblings { message: "32 siblings".into() });
     let error = table.get("k").await.unwrap_err();
@@ -266,10 +268,7 @@ async fn the_error_for_an_expired_certificate_has_dates() {
 
 #[tokio::test]
 async fn a_partition_is_scanned_page_by_page() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(3, |_, _| Reaction::Serve).await;
     for number in 0..1_203 {
         table.put(("p", format!("{number:05}")), "v", &Context::none()).await.unwrap();
     }
@@ -300,9 +299,7 @@ async fn a_new_table_is_found_although_some_nodes_do_not_know_it_yet() {
 
 #[tokio::test]
 async fn tables_are_created_and_dropped() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (_cluster, client) = with_client(3, |_, _| Reaction::Serve).await;
     let error = client.table("u").await.unwrap_err();
     assert_eq!(error, TableError::Unknown { name: "u".into(), known: vec!["t".into()] });
     let record = client.create_table("u", TableOptions::default()).await.unwrap();
@@ -391,15 +388,13 @@ async fn a_running_client_goes_on_with_the_certificates_that_its_files_have_now(
 
 #[tokio::test]
 async fn many_keys_are_written_and_read_in_order_each_with_its_own_outcome() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, request| match request {
+    let (_cluster, table) = with_table(3, |_, request| match request {
         ClientRequest::Write(write) if &write.key.partition[..] == b"key 7" => {
             Reaction::Refuse(failure(FailureCode::Invalid, false, "for the test"))
         }
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    })
+    .await;
     let keys: Vec<String> = (0..1_000).map(|number| format!("key {number}")).collect();
     let writes = keys.iter().map(|key| (key, key.clone(), Context::none()));
     let written = table.put_many(writes).await;
@@ -414,10 +409,7 @@ async fn many_keys_are_written_and_read_in_order_each_with_its_own_outcome() {
 
 #[tokio::test]
 async fn an_update_of_a_latest_table_is_refused_and_says_why() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     let error = table.update("k", |_| "v".into()).await.unwrap_err();
     assert!(!error.is_unknown());
     assert!(error.to_string().contains("create a table with the policy `siblings`"), "{error}");
@@ -425,10 +417,7 @@ async fn an_update_of_a_latest_table_is_refused_and_says_why() {
 
 #[tokio::test]
 async fn typed_values_travel_in_either_format_and_others_are_refused() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = client.table("t").await.unwrap();
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     for format in [Format::MessagePack, Format::Json] {
         let typed = table.typed::<(String, Vec<u32>)>(format);
         let value = ("three".to_owned(), vec![1, 2, 3]);
@@ -448,10 +437,9 @@ async fn typed_values_travel_in_either_format_and_others_are_refused() {
 
 #[tokio::test]
 async fn a_reading_says_who_served_it_and_the_metrics_count_it() {
-    let authority = Authority::new();
     let refused = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&refused);
-    let cluster = FakeCluster::start(&authority, 3, move |_, request| {
+    let (_cluster, client) = with_client(3, move |_, request| {
         let first =
             matches!(request, ClientRequest::Get(_)) && count.fetch_add(1, Ordering::SeqCst) == 0;
         if first {
@@ -459,8 +447,8 @@ async fn a_reading_says_who_served_it_and_the_metrics_count_it() {
         } else {
             Reaction::Serve
         }
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let table = client.table("t").await.unwrap();
     table.put("k", "v", &Context::none()).await.unwrap();
     let service = table.with_read_level(Level::One).get("k").await.unwrap().service;
@@ -495,18 +483,17 @@ async fn a_request_is_sent_once_where_the_profile_says_so() {
 
 #[tokio::test]
 async fn a_session_read_names_the_versions_that_the_session_has_seen() {
-    let authority = Authority::new();
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
-    let cluster = FakeCluster::start(&authority, 1, move |_, request| {
+    let (_cluster, client) = with_client(1, move |_, request| {
         if let ClientRequest::Get(get) = request
             && !get.at_least.is_empty()
         {
             count.fetch_add(1, Ordering::SeqCst);
         }
         Reaction::Serve
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let plain = client.table("t").await.unwrap();
     let session = Session::new();
     let table = plain.with_profile(&Profile::new().session(session.clone()));

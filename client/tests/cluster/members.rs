@@ -5,13 +5,12 @@ use quoit_protocol::members::MembersChange;
 use quoit_ring::Member;
 use quoit_ring::layout::Staged;
 
-use crate::fake::{Authority, FakeCluster, Reaction};
+use crate::fake::Reaction;
+use crate::with_client;
 
 #[tokio::test]
 async fn a_staged_change_is_in_the_answer_and_a_refusal_says_why() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (_cluster, client) = with_client(3, |_, _| Reaction::Serve).await;
     let record = client.members(Some(NodeId(2))).await.unwrap().record.unwrap();
     let joining = Member { id: NodeId(4), ..record.members[0].clone() };
     let join = vec![Staged::Join(joining)];

@@ -6,24 +6,14 @@ use std::sync::{Arc, Mutex};
 use quoit_client::{Context, FailureCode, Item, Key, ReadError, ScanRange, Table, VnodeIndex};
 use quoit_protocol::ClientRequest;
 
-use crate::fake::{Authority, FakeCluster, Reaction, failure};
+use crate::fake::{FakeCluster, Reaction, failure};
+use crate::with_table;
 
-/// A cluster of one node, to which no request is sent twice, and its table.
-async fn start(
-    react: impl Fn(&ClientRequest) -> Reaction + Send + Sync + 'static,
-) -> (FakeCluster, Table) {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 1, move |_, request| react(request));
-    let client = cluster.builder(&authority).connect().await.expect("the node runs");
-    let table = client.table("t").await.expect("the node has this table");
-    (cluster, table)
-}
-
-/// Like [`start`], with the limit of each request for a page.
+/// Starts one node with the table `t`, and notes the limit of each request for a page.
 async fn start_counting() -> (FakeCluster, Table, Arc<Mutex<Vec<u32>>>) {
     let limits = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&limits);
-    let (cluster, table) = start(move |request| {
+    let (cluster, table) = with_table(1, move |_, request| {
         seen.lock().expect("no holder panics").extend(match request {
             ClientRequest::ScanDescending(scan) => Some(scan.0.limit),
             ClientRequest::Export(export) => Some(export.limit),
@@ -70,7 +60,7 @@ async fn a_descending_scan_asks_for_no_more_than_it_returns() {
 
 #[tokio::test]
 async fn the_parts_of_an_export_have_each_item_once_and_continue_after_any_key() {
-    let (_cluster, table) = start(|_| Reaction::Serve).await;
+    let (_cluster, table) = with_table(1, |_, _| Reaction::Serve).await;
     put_keys(&table, 60).await;
     let all = table.export_after(None).collect().await.unwrap();
     assert_eq!(all.len(), 60);
@@ -110,7 +100,7 @@ async fn the_first_items_of_a_large_table_take_one_request() {
 async fn an_export_that_fails_tells_how_far_it_has_come_and_continues_there() {
     let broken = Arc::new(AtomicU32::new(5));
     let refused = Arc::clone(&broken);
-    let (_cluster, table) = start(move |request| match request {
+    let (_cluster, table) = with_table(1, move |_, request| match request {
         ClientRequest::ExportSpan(it)
             if it.export.head.vnode.0 == refused.load(Ordering::Relaxed) =>
         {
@@ -136,7 +126,7 @@ async fn an_export_skips_empty_virtual_nodes_unless_the_nodes_are_too_old_for_th
     let requests = limits.lock().unwrap().len();
     assert!(requests <= 5, "{requests} requests for 16 virtual nodes");
 
-    let (_cluster, table) = start(|request| match request {
+    let (_cluster, table) = with_table(1, |_, request| match request {
         ClientRequest::ExportSpan(_) => {
             Reaction::Refuse(failure(FailureCode::Protocol, false, "old"))
         }

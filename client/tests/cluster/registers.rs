@@ -4,36 +4,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quoit_client::{
-    Change, Client, ConditionError, ConflictPolicy, Context, KeyAction, KeyCondition, Profile,
-    RetryPolicy, Table, TableOptions,
+    Change, ConditionError, ConflictPolicy, Context, KeyAction, KeyCondition, Profile, RetryPolicy,
+    Table,
 };
 use quoit_protocol::ClientRequest;
 
-use crate::fake::{Authority, FakeCluster, Reaction};
+use crate::fake::{FakeCluster, Reaction};
+use crate::{table_of, with_client};
 
-async fn table_of(client: &Client, policy: ConflictPolicy) -> Table {
-    let options = TableOptions { policy, ..TableOptions::default() };
-    client.create_table("made", options).await.expect("all nodes are up");
-    client.table("made").await.expect("it was just made")
-}
-
-/// A cluster that loses the answers to the first `lost` changes.
-fn losing(authority: &Authority, lost: usize) -> FakeCluster {
+/// A cluster that loses the answers to the first `lost` changes, and a table with this policy.
+async fn losing(lost: usize, policy: ConflictPolicy) -> (FakeCluster, Table) {
     let count = AtomicUsize::new(0);
-    FakeCluster::start(authority, 3, move |_, request| match request {
+    let (cluster, client) = with_client(3, move |_, request| match request {
         ClientRequest::ChangeKey(_) if count.fetch_add(1, Ordering::SeqCst) < lost => {
             Reaction::LoseAnswer
         }
         _ => Reaction::Serve,
     })
+    .await;
+    (cluster, table_of(&client, policy).await)
 }
 
 #[tokio::test]
 async fn a_write_is_refused_if_its_condition_is_false_and_shows_what_the_key_holds() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 0);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let seats = table_of(&client, ConflictPolicy::Register).await;
+    let (_cluster, seats) = losing(0, ConflictPolicy::Register).await;
     let written = seats.put_if_absent("12A", "ann").await.unwrap();
     match seats.put_if_absent("12A", "ben").await {
         Err(ConditionError::NotMet(reading)) => {
@@ -59,20 +53,14 @@ async fn a_write_is_refused_if_its_condition_is_false_and_shows_what_the_key_hol
 
 #[tokio::test]
 async fn a_change_whose_answer_is_lost_is_made_once() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 2);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let counters = table_of(&client, ConflictPolicy::Register).await;
+    let (_cluster, counters) = losing(2, ConflictPolicy::Register).await;
     assert_eq!(counters.add("visits", 5).await.unwrap(), 5);
     assert_eq!(counters.add("visits", -7).await.unwrap(), -2);
 }
 
 #[tokio::test]
 async fn a_change_with_an_unknown_outcome_can_be_repeated_once_under_its_id() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 1);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let counters = table_of(&client, ConflictPolicy::Register).await;
+    let (_cluster, counters) = losing(1, ConflictPolicy::Register).await;
     let counters = counters.with_profile(&Profile::new().retry(RetryPolicy::never()));
     let error = counters.add("visits", 1).await.unwrap_err();
     assert!(error.is_unknown());
@@ -85,10 +73,7 @@ async fn a_change_with_an_unknown_outcome_can_be_repeated_once_under_its_id() {
 
 #[tokio::test]
 async fn an_addition_whose_sum_was_replaced_before_it_was_known_says_so() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 1);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let counters = table_of(&client, ConflictPolicy::Register).await;
+    let (_cluster, counters) = losing(1, ConflictPolicy::Register).await;
     let once = counters.with_profile(&Profile::new().retry(RetryPolicy::never()));
     let error = once.add("visits", 1).await.unwrap_err();
     let ConditionError::Unknown { id, .. } = error else { panic!("{error:?}") };
@@ -100,16 +85,15 @@ async fn an_addition_whose_sum_was_replaced_before_it_was_known_says_so() {
 
 #[tokio::test]
 async fn an_idempotent_write_is_sent_as_a_change_because_nodes_recognise_it() {
-    let authority = Authority::new();
     let plain_writes = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&plain_writes);
-    let cluster = FakeCluster::start(&authority, 3, move |_, request| {
+    let (_cluster, client) = with_client(3, move |_, request| {
         if let ClientRequest::Write(_) = request {
             count.fetch_add(1, Ordering::SeqCst);
         }
         Reaction::Serve
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let table = table_of(&client, ConflictPolicy::Register).await;
     table.put("k", "v", &Context::none()).await.unwrap();
     assert_eq!(plain_writes.load(Ordering::SeqCst), 1);
@@ -123,10 +107,7 @@ async fn an_idempotent_write_is_sent_as_a_change_because_nodes_recognise_it() {
 
 #[tokio::test]
 async fn no_update_of_a_register_is_lost() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 0);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = table_of(&client, ConflictPolicy::Register).await;
+    let (_cluster, table) = losing(0, ConflictPolicy::Register).await;
     let mut writers = tokio::task::JoinSet::new();
     // An update has 16 rounds, and begins a new one only if another update has succeeded. There are 12 others.
     for _ in 0..4 {
@@ -147,10 +128,7 @@ async fn no_update_of_a_register_is_lost() {
 
 #[tokio::test]
 async fn tables_with_other_policies_have_no_exact_conditions() {
-    let authority = Authority::new();
-    let cluster = losing(&authority, 0);
-    let client = cluster.builder(&authority).connect().await.unwrap();
-    let table = table_of(&client, ConflictPolicy::Siblings).await;
+    let (_cluster, table) = losing(0, ConflictPolicy::Siblings).await;
     let id = "0".repeat(48).parse().unwrap();
     let errors = [
         table.put_if_value("k", "v", "w").await.unwrap_err(),

@@ -4,13 +4,12 @@ use quoit_client::{DefaultTtl, Level, NodeId, TableAlteration, TableChangeError,
 use quoit_protocol::ClientRequest;
 use quoit_protocol::change::RULES_LEASE_MS;
 
-use crate::fake::{Authority, FakeCluster, Reaction};
+use crate::fake::Reaction;
+use crate::with_client;
 
 #[tokio::test]
 async fn an_alteration_keeps_other_options_and_existing_handles_use_it() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (_cluster, client) = with_client(3, |_, _| Reaction::Serve).await;
     let table = client.table("t").await.unwrap();
     let before = table.definition().options.clone();
     let alteration = TableAlteration {
@@ -27,9 +26,7 @@ async fn an_alteration_keeps_other_options_and_existing_handles_use_it() {
 
 #[tokio::test]
 async fn an_impossible_alteration_is_not_sent() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |_, _| Reaction::Serve);
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    let (_cluster, client) = with_client(3, |_, _| Reaction::Serve).await;
     let epoch = client.record().epoch;
     let four = TableAlteration { write_level: Some(Level::Exactly(4)), ..Default::default() };
     let error = client.alter_table("t", four).await.unwrap_err();
@@ -39,12 +36,11 @@ async fn an_impossible_alteration_is_not_sent() {
 
 #[tokio::test]
 async fn a_change_of_the_time_to_live_outlasts_the_lease_of_a_silent_member_and_names_it() {
-    let authority = Authority::new();
-    let cluster = FakeCluster::start(&authority, 3, |node, request| match (node, request) {
+    let (_cluster, client) = with_client(3, |node, request| match (node, request) {
         (NodeId(3), ClientRequest::AskRecord(_)) => Reaction::Ignore,
         _ => Reaction::Serve,
-    });
-    let client = cluster.builder(&authority).connect().await.unwrap();
+    })
+    .await;
     let endless = TableAlteration { ttl: Some(DefaultTtl::Forever), ..Default::default() };
     let began = tokio::time::Instant::now();
     let (_, unconfirmed) = client.alter_table_and_confirm("t", endless).await.unwrap();

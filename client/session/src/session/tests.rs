@@ -160,6 +160,12 @@ impl World {
         (operation, self.handle(Event::Submitted { operation, what }))
     }
 
+    /// Submits an operation that must have a single request as its only effect.
+    fn send(&mut self, request: Request) -> (OperationId, Sent) {
+        let (operation, effects) = self.submit(request);
+        (operation, sent(effects))
+    }
+
     fn answer(&mut self, sent: &Sent, response: impl Into<ClientResponse>) -> Vec<Effect> {
         let (link, request, response) = (sent.link, sent.request, response.into());
         self.handle(Event::Received { link, request, response })

@@ -49,8 +49,7 @@ fn a_busy_client_asks_for_no_time_and_sends_none_that_it_has_not_seen() {
     let mut world = World::connected(3);
     for _ in 0..10 {
         world.now = world.now.plus_us(10_000);
-        let (id, effects) = world.submit(change(KeyCondition::Absent, None));
-        let sent = sent(effects);
+        let (id, sent) = world.send(change(KeyCondition::Absent, None));
         assert_eq!(change_in(&sent).head.time, world.session.time());
         assert!(ended(world.answer(&sent, changed(true)), id).is_ok());
     }

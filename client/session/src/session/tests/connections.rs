@@ -90,8 +90,7 @@ fn a_lost_connection_is_opened_again_after_a_pause() {
 #[test]
 fn an_answer_that_does_not_fit_its_request_closes_the_connection() {
     let mut world = World::connected(2);
-    let (_, effects) = world.submit(get());
-    let first = sent(effects);
+    let (_, first) = world.send(get());
     let effects = world.answer(&first, written());
     let reason = "the node does not follow the protocol: its answer does not belong to the request";
     let [close, again] = <[Effect; 2]>::try_from(effects).expect("two effects");

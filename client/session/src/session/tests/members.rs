@@ -34,8 +34,7 @@ fn a_change_of_members_is_sent_once_and_its_outcome_is_unknown_without_an_answer
     let to_one = Request::to(Some(NodeId(1)), change());
     for request in [Request::new(change()), to_one] {
         let mut world = World::connected(3);
-        let (id, effects) = world.submit(request);
-        let sent = sent(effects);
+        let (id, sent) = world.send(request);
         assert!(matches!(sent.message, ClientRequest::ChangeMembers(_)), "{sent:?}");
         let outcome = ended(world.lose(sent.link), id);
         assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
@@ -45,8 +44,7 @@ fn a_change_of_members_is_sent_once_and_its_outcome_is_unknown_without_an_answer
 #[test]
 fn an_answer_about_members_makes_the_client_ask_for_a_newer_record() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(Request::new(AskMembers {}));
-    let sent = sent(effects);
+    let (id, sent) = world.send(Request::new(AskMembers {}));
     let mut effects = world.answer(&sent, members(sent.link.0, record(2, 3)));
     let ask = effects.remove(0);
     assert!(matches!(ask, Effect::Send { message: ClientRequest::AskRecord(_), .. }), "{ask:?}");
@@ -59,8 +57,7 @@ fn an_answer_about_members_makes_the_client_ask_for_a_newer_record() {
 #[test]
 fn a_wrong_record_about_members_is_not_returned() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(Request::new(AskMembers {}));
-    let sent = sent(effects);
+    let (id, sent) = world.send(Request::new(AskMembers {}));
     let wrong = ClusterRecord { owners: Vec::new(), ..record(2, 3) };
     let effects = world.answer(&sent, members(sent.link.0, wrong));
     assert!(matches!(effects[0], Effect::Close { .. }), "{effects:?}");

@@ -91,8 +91,7 @@ fn a_queued_write_whose_earlier_attempt_is_refused_completes_and_leaves_all_queu
         let mut world = with_windows_of_one(3);
         world.session.configuration.in_flight_max = 99;
         // The write is unanswered at one node, and refused by the node that got the hedge.
-        let (id, effects) = world.submit(put(true));
-        let slow = sent(effects);
+        let (id, slow) = world.send(put(true));
         let company = sent(world.next());
         assert_ne!(company.link, slow.link);
         let others = [(); 2].map(|()| world.submit(get()).1);

@@ -42,8 +42,7 @@ fn all_writes_of_a_key_go_to_its_preferred_coordinator() {
 #[test]
 fn a_change_whose_connection_is_lost_is_repeated_at_the_next_coordinator() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(change(KeyCondition::Absent, None));
-    let first = sent(effects);
+    let (id, first) = world.send(change(KeyCondition::Absent, None));
     let second = sent(world.lose(first.link));
     assert_eq!([first.link, second.link], coordinators()[..2]);
     assert_eq!(change_in(&first).id, change_in(&second).id);
@@ -119,8 +118,7 @@ fn the_creation_of_a_table_leaves_a_silent_node_in_the_same_way() {
 #[test]
 fn a_change_waits_for_an_overloaded_coordinator() {
     let mut world = World::connected(3);
-    let (_, effects) = world.submit(change(KeyCondition::Absent, None));
-    let first = sent(effects);
+    let (_, first) = world.send(change(KeyCondition::Absent, None));
     assert_eq!(world.answer(&first, failure(FailureCode::Overloaded, false)), []);
     let second = sent(world.next());
     assert_eq!(second.link, first.link);
@@ -136,8 +134,7 @@ fn a_change_waits_for_an_overloaded_coordinator() {
 fn a_failure_names_the_id_under_which_the_change_can_be_repeated() {
     let mut world = World::connected(3);
     world.retry = Retry { attempts_max: Some(1), ..Retry::default() };
-    let (_, effects) = world.submit(change(KeyCondition::Absent, None));
-    let first = sent(effects);
+    let (_, first) = world.send(change(KeyCondition::Absent, None));
     let effects = world.lose(first.link);
     let [Effect::Complete { outcome, service, .. }] = effects.as_slice() else {
         panic!("{effects:?}")
@@ -145,8 +142,7 @@ fn a_failure_names_the_id_under_which_the_change_can_be_repeated() {
     assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
     assert_eq!(service.change, Some(change_in(&first).id));
 
-    let (id, effects) = world.submit(change(KeyCondition::Absent, service.change));
-    let again = sent(effects);
+    let (id, again) = world.send(change(KeyCondition::Absent, service.change));
     assert_eq!(change_in(&again).id, change_in(&first).id);
     assert!(change_in(&again).is_repeated);
     // The repetition is certainly not done, but the first attempt may be.
@@ -187,8 +183,7 @@ fn the_outcome_of_a_repeated_change_stays_unknown_if_it_cannot_be_sent() {
 fn a_false_condition_is_certain_whether_or_not_the_change_was_sent_before() {
     for is_repeated in [false, true] {
         let mut world = World::connected(3);
-        let (id, effects) = world.submit(change(KeyCondition::Absent, None));
-        let mut asked = sent(effects);
+        let (id, mut asked) = world.send(change(KeyCondition::Absent, None));
         if is_repeated {
             asked = sent(world.lose(asked.link));
         }
@@ -201,8 +196,7 @@ fn a_false_condition_is_certain_whether_or_not_the_change_was_sent_before() {
 #[test]
 fn after_a_conflict_a_change_is_begun_again_unless_it_may_have_been_made() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(change(KeyCondition::Absent, None));
-    let first = sent(effects);
+    let (id, first) = world.send(change(KeyCondition::Absent, None));
     let conflict = Failure { time: HybridTime(99), ..failure(FailureCode::Conflict, false) };
     let second = sent(world.answer(&first, conflict));
     assert_eq!(second.link, first.link, "the same node coordinates the key");
@@ -240,8 +234,7 @@ fn a_change_whose_time_is_refused_is_begun_again_with_the_time_of_the_node() {
     let of_ms = |milliseconds| HybridTime::ZERO.plus_ms(milliseconds);
     let wrong = Got { time: of_ms(900_000), ..got(b"v", false) };
     world.answer(&sent(effects), wrong);
-    let (_, effects) = world.submit(change(KeyCondition::Absent, None));
-    let first = sent(effects);
+    let (_, first) = world.send(change(KeyCondition::Absent, None));
     assert_eq!(change_in(&first).id.begun, of_ms(900_000));
     let refused = Failure { time: of_ms(77), ..failure(FailureCode::TimeAhead, false) };
     assert_eq!(world.answer(&first, refused), []);
@@ -255,8 +248,7 @@ fn a_change_whose_time_is_refused_is_begun_again_with_the_time_of_the_node() {
 #[test]
 fn a_node_that_reports_a_false_condition_for_a_change_without_one_is_disconnected() {
     let mut world = World::connected(3);
-    let (_, effects) = world.submit(change(KeyCondition::Any, None));
-    let first = sent(effects);
+    let (_, first) = world.send(change(KeyCondition::Any, None));
     let mut effects = world.answer(&first, changed(false));
     let again = sent(effects.split_off(1));
     assert!(matches!(effects[..], [Effect::Close { link, .. }] if link == first.link));

@@ -5,8 +5,7 @@ use super::*;
 #[test]
 fn a_slow_read_asks_a_second_node_and_still_accepts_the_answer_of_the_first() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(get());
-    let first = sent(effects);
+    let (id, first) = world.send(get());
     let second = sent(world.next());
     assert_eq!(world.now, Instant(2 * SECOND), "after the attempt's timeout");
     assert_ne!(first.link, second.link);
@@ -18,8 +17,7 @@ fn a_slow_read_asks_a_second_node_and_still_accepts_the_answer_of_the_first() {
 #[test]
 fn a_read_times_out_at_its_deadline() {
     let mut world = World::connected(1);
-    let (id, effects) = world.submit(get());
-    let node = sent(effects);
+    let (id, node) = world.send(get());
     let mut effects = Vec::new();
     while effects.is_empty() {
         effects = world.next();
@@ -36,8 +34,7 @@ fn a_read_times_out_at_its_deadline() {
 fn a_write_that_is_certainly_not_done_is_sent_elsewhere() {
     for code in [FailureCode::Overloaded, FailureCode::NotServing, FailureCode::Conflict] {
         let mut world = World::connected(3);
-        let (id, effects) = world.submit(put(false));
-        let first = sent(effects);
+        let (id, first) = world.send(put(false));
         assert_eq!(world.answer(&first, failure(code, false)), []);
         let second = sent(world.next());
         assert_ne!(first.link, second.link, "{code:?}");
@@ -50,8 +47,7 @@ fn a_write_that_is_certainly_not_done_is_sent_elsewhere() {
 fn an_operation_sets_how_often_and_how_soon_it_is_sent_again() {
     let mut world = World::connected(3);
     world.retry = Retry { attempts_max: Some(2), hedge_after_us: Some(7_000), ..Retry::default() };
-    let (id, effects) = world.submit(get());
-    let first = sent(effects);
+    let (id, first) = world.send(get());
     let begun = world.now;
     let second = sent(world.next());
     assert_eq!(world.now, Instant(begun.0 + 7_000));
@@ -140,8 +136,7 @@ fn a_table_that_is_new_to_some_nodes_can_be_used_at_once() {
 #[test]
 fn a_read_never_returns_a_damaged_value_but_asks_another_node() {
     let mut world = World::connected(2);
-    let (id, effects) = world.submit(get());
-    let first = sent(effects);
+    let (id, first) = world.send(get());
     assert_eq!(world.answer(&first, got(b"v", true)), []);
     let second = sent(world.next());
     assert_ne!(first.link, second.link);

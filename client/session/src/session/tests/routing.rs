@@ -5,8 +5,7 @@ use super::*;
 #[test]
 fn a_get_carries_the_configuration_number_and_the_time_that_the_session_knows() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(get());
-    let sent = sent(effects);
+    let (id, sent) = world.send(get());
     let token = record(1, 3).token(b"k");
     let head = Head {
         table: TABLE,
@@ -35,8 +34,7 @@ fn requests_spread_over_the_primaries() {
 #[test]
 fn a_node_that_timed_out_is_put_last() {
     let mut world = World::connected(2);
-    let (_, effects) = world.submit(get());
-    let slow = sent(effects);
+    let (_, slow) = world.send(get());
     let fast = sent(world.next());
     world.answer(&fast, got(b"v", false));
     for _ in 0..3 {
@@ -66,8 +64,7 @@ fn a_node_in_the_datacenter_of_the_client_is_asked_first_while_it_answers_well()
 #[test]
 fn a_write_refused_for_its_configuration_is_sent_again_under_the_new_record() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(false));
-    let first = sent(effects);
+    let (id, first) = world.send(put(false));
     let question = sent(world.answer(&first, failure(FailureCode::WrongConfiguration, false)));
     assert_eq!(question.message, AskRecord {}.into());
     assert_eq!(question.link, first.link);

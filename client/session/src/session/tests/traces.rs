@@ -6,8 +6,7 @@ use super::*;
 fn the_stages_of_a_trace_come_with_the_answer_and_are_refused_without_a_trace() {
     let mut world = World::connected(3);
     world.trace = Some(TraceId(1, 2));
-    let (id, effects) = world.submit(get());
-    let request = sent(effects);
+    let (id, request) = world.send(get());
     assert_eq!(request.message.trace(), world.trace);
     let stages = vec![Stage { node: NodeId(1), kind: StageKind::Read, began_us: 1, took_us: 2 }];
     assert_eq!(world.answer(&request, Traced { stages: stages.clone() }), []);
@@ -18,8 +17,7 @@ fn the_stages_of_a_trace_come_with_the_answer_and_are_refused_without_a_trace() 
         other => panic!("{other:?}"),
     }
     world.trace = None;
-    let (_, effects) = world.submit(get());
-    let request = sent(effects);
+    let (_, request) = world.send(get());
     let broken = world.answer(&request, Traced { stages });
     assert!(broken.iter().any(|effect| matches!(effect, Effect::Close { .. })), "{broken:?}");
 }

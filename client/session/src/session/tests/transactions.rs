@@ -82,8 +82,7 @@ fn the_home_has_the_most_replicas_and_the_lowest_id_unless_the_call_is_repeated(
 fn only_a_call_that_cannot_have_committed_is_begun_again() {
     for name in [None, Some(Bytes::from_static(b"order 7"))] {
         let mut world = world();
-        let (id, effects) = world.submit(Request::new(Transact::new(puts(&[OTHER]), name, None)));
-        let first = sent(effects);
+        let (id, first) = world.send(Request::new(Transact::new(puts(&[OTHER]), name, None)));
         let conflict = Failure { time: HybridTime(99), ..failure(FailureCode::Conflict, false) };
         let second = sent(world.answer(&first, conflict));
         world.session.time = HybridTime(200);

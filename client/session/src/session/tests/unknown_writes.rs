@@ -5,8 +5,7 @@ use super::*;
 #[test]
 fn a_write_that_is_not_answered_is_unknown_and_never_sent_twice() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(false));
-    let node = sent(effects);
+    let (id, node) = world.send(put(false));
     let effects = world.next();
     assert_eq!(world.now, Instant(7 * SECOND), "there is no timer but the deadline");
     let trail = trail(1, &[(node.link.0, "did not answer within 6000 ms")]);
@@ -17,8 +16,7 @@ fn a_write_that_is_not_answered_is_unknown_and_never_sent_twice() {
 #[test]
 fn a_write_whose_connection_is_lost_is_unknown() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(false));
-    let node = sent(effects);
+    let (id, node) = world.send(put(false));
     let effects = world.lose(node.link);
     let trail = trail(1, &[(node.link.0, "was lost: gone")]);
     let unknown = OperationError::Unknown { acknowledged: 0, required: 0, trail };
@@ -28,8 +26,7 @@ fn a_write_whose_connection_is_lost_is_unknown() {
 #[test]
 fn an_idempotent_write_whose_connection_is_lost_is_sent_elsewhere_under_the_same_id() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(true));
-    let first = sent(effects);
+    let (id, first) = world.send(put(true));
     let second = sent(world.lose(first.link));
     assert_ne!(first.link, second.link);
     let (ClientRequest::Write(one), ClientRequest::Write(other)) =
@@ -46,8 +43,7 @@ fn an_idempotent_write_whose_connection_is_lost_is_sent_elsewhere_under_the_same
 #[test]
 fn an_idempotent_write_in_doubt_goes_to_its_coordinator_again() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(true));
-    let first = sent(effects);
+    let (id, first) = world.send(put(true));
     assert_eq!(world.answer(&first, failure(FailureCode::Unavailable, true)), []);
     let second = sent(world.next());
     assert_eq!(first.link, second.link);
@@ -89,8 +85,7 @@ fn an_idempotent_write_waits_for_replicas_to_come_back_and_a_plain_one_asks_each
 #[test]
 fn a_write_with_an_unknown_outcome_ends_at_once_with_its_acknowledgements() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(false));
-    let node = sent(effects);
+    let (id, node) = world.send(put(false));
     let effects = world.answer(&node, failure(FailureCode::Unavailable, true));
     let trail = trail(1, &[(node.link.0, "refused (Unavailable): no")]);
     let unknown = OperationError::Unknown { acknowledged: 1, required: 2, trail };
@@ -100,8 +95,7 @@ fn a_write_with_an_unknown_outcome_ends_at_once_with_its_acknowledgements() {
 #[test]
 fn a_write_that_breaks_a_rule_fails_with_the_refusal_of_the_node() {
     let mut world = World::connected(3);
-    let (id, effects) = world.submit(put(false));
-    let node = sent(effects);
+    let (id, node) = world.send(put(false));
     let failure = failure(FailureCode::TooManySiblings, false);
     let effects = world.answer(&node, failure.clone());
     let trail = trail(1, &[(node.link.0, "refused (TooManySiblings): no")]);
@@ -111,8 +105,7 @@ fn a_write_that_breaks_a_rule_fails_with_the_refusal_of_the_node() {
 #[test]
 fn a_plain_write_that_the_driver_could_not_send_is_tried_again() {
     let mut world = World::connected(1);
-    let (id, effects) = world.submit(put(false));
-    let first = sent(effects);
+    let (id, first) = world.send(put(false));
     assert_eq!(world.handle(Event::NotSent { link: first.link, request: first.request }), []);
     let second = sent(world.next());
     let effects = world.answer(&second, written());
