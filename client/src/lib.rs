@@ -130,12 +130,25 @@ pub use transport::connection::CERTIFICATE_REFUSED;
 pub use transport::founding::FoundingClient;
 pub use transport::runtime::new_trace_id;
 
+#[doc(inline)]
+pub use quoit_protocol::{
+    AskRepair, Limits, Stage, StageKind, TraceIdError,
+    activity::Activity,
+    change::{ChangeIdError, KeyAction, KeyCondition},
+    quota::Exceeded,
+    schema::{ItemRules, key_schema, schema_keys},
+    snapshot::NodeSnapshots,
+    status::NodeStatus,
+};
+#[doc(inline)]
+pub use quoit_ring::{
+    Quota, QuotaChange, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema,
+    VnodeIndex, WallTime,
+};
+#[doc(inline)]
+pub use quoit_session::{OperationError, Throttling, TrailEntry, calls::CallAttempt};
 pub use vocabulary::{
-    Activity, AskRepair, CallAttempt, ChangeId, ChangeIdError, ClusterId, ClusterRecord,
-    ConflictPolicy, DatacenterError, DatacentersError, DefaultTtl, Exceeded, Expiry, FailureCode,
-    HybridTime, ItemRules, Key, KeyAction, KeyCondition, Level, LevelError, Limits, NodeId,
-    NodeSnapshots, NodeStatus, OperationError, Quota, QuotaChange, SchemaError, SchemaKey,
-    SchemaKeyType, SchemaKeys, SnapshotAction, Stage, StageKind, TableAlteration, TableId,
-    TableOptions, TableOptionsError, TableSchema, Throttling, TraceId, TraceIdError, Trail,
-    TrailEntry, VnodeIndex, WallTime, key_schema, schema_keys,
+    ChangeId, ClusterId, ClusterRecord, ConflictPolicy, DatacenterError, DatacentersError,
+    DefaultTtl, Expiry, FailureCode, HybridTime, Key, Level, LevelError, NodeId, SnapshotAction,
+    TableAlteration, TableOptions, TableOptionsError, TraceId, Trail,
 };

@@ -1,10 +1,4 @@
-//! Types of other packages that this library's functions take or return, re-exported.
-
-#[doc(inline)]
-pub use quoit_protocol::activity::Activity;
-
-#[doc(inline)]
-pub use quoit_protocol::AskRepair;
+//! Types of other packages that this library's functions take or return, re-exported with examples.
 
 /// Id of a change in a `register` table, for [`Table::repeating`](crate::Table::repeating). As text, it is 48
 /// hexadecimal digits.
@@ -19,15 +13,6 @@ pub use quoit_protocol::AskRepair;
 /// ```
 #[doc(inline)]
 pub use quoit_protocol::change::ChangeId;
-
-#[doc(inline)]
-pub use quoit_protocol::change::ChangeIdError;
-
-#[doc(inline)]
-pub use quoit_protocol::change::KeyAction;
-
-#[doc(inline)]
-pub use quoit_protocol::change::KeyCondition;
 
 /// When a written value expires, for [`Profile::expiry`](crate::Profile::expiry).
 ///
@@ -77,15 +62,6 @@ pub use quoit_protocol::FailureCode;
 #[doc(inline)]
 pub use quoit_protocol::Key;
 
-#[doc(inline)]
-pub use quoit_protocol::Limits;
-
-#[doc(inline)]
-pub use quoit_protocol::Stage;
-
-#[doc(inline)]
-pub use quoit_protocol::StageKind;
-
 /// Id of a trace, in the format that other programs use too.
 ///
 /// ```
@@ -99,12 +75,6 @@ pub use quoit_protocol::StageKind;
 #[doc(inline)]
 pub use quoit_protocol::TraceId;
 
-#[doc(inline)]
-pub use quoit_protocol::TraceIdError;
-
-#[doc(inline)]
-pub use quoit_protocol::snapshot::NodeSnapshots;
-
 /// Action of [`Client::snapshots`](crate::Client::snapshots).
 ///
 /// ```
@@ -117,9 +87,6 @@ pub use quoit_protocol::snapshot::NodeSnapshots;
 /// ```
 #[doc(inline)]
 pub use quoit_protocol::snapshot::SnapshotAction;
-
-#[doc(inline)]
-pub use quoit_protocol::status::NodeStatus;
 
 /// Id of a cluster.
 ///
@@ -248,9 +215,6 @@ pub use quoit_ring::TableAlteration;
 #[doc(inline)]
 pub use quoit_ring::DefaultTtl;
 
-#[doc(inline)]
-pub use quoit_ring::VnodeIndex;
-
 /// The attempts of a request, and why they failed.
 ///
 /// ```
@@ -264,9 +228,6 @@ pub use quoit_ring::VnodeIndex;
 /// ```
 #[doc(inline)]
 pub use quoit_session::Trail;
-
-#[doc(inline)]
-pub use quoit_session::TrailEntry;
 
 /// Why a table cannot offer a level.
 ///
@@ -312,9 +273,6 @@ pub use quoit_ring::TableOptionsError;
 #[doc(inline)]
 pub use quoit_ring::DatacentersError;
 
-#[doc(inline)]
-pub use quoit_session::OperationError;
-
 /// Why a request at a local level was not sent, in a cluster whose datacenters count separately.
 ///
 /// ```
@@ -325,23 +283,3 @@ pub use quoit_session::OperationError;
 /// ```
 #[doc(inline)]
 pub use quoit_session::DatacenterError;
-
-#[doc(inline)]
-pub use quoit_protocol::schema::{ItemRules, key_schema, schema_keys};
-
-#[doc(inline)]
-pub use quoit_ring::{
-    SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema, WallTime,
-};
-
-#[doc(inline)]
-pub use quoit_session::calls::CallAttempt;
-
-#[doc(inline)]
-pub use quoit_protocol::quota::Exceeded;
-
-#[doc(inline)]
-pub use quoit_ring::{Quota, QuotaChange};
-
-#[doc(inline)]
-pub use quoit_session::Throttling;
