@@ -49,8 +49,8 @@ pub struct Ended {
     pub(crate) change: Option<ChangeId>,
     /// The same for a transaction.
     pub(crate) transaction: Option<TransactionId>,
-    /// Whether the nodes have forgotten if the change was made. Then a repetition would not find out.
-    pub(crate) is_forgotten: bool,
+    /// Whether the outcome is unknown, and a repetition can find it out. It cannot once the nodes have forgotten the change.
+    pub(crate) is_repeatable: bool,
 }
 
 /// The answer to an operation, with the time that it took.
@@ -127,8 +127,9 @@ impl Ended {
     /// The end of an operation, as the session has reported it.
     pub fn new(outcome: Result<Answer, OperationError>, service: Service, took: Duration) -> Self {
         let Service { change, transaction, is_forgotten, .. } = service;
+        let is_repeatable = !is_forgotten && matches!(outcome, Err(OperationError::Unknown { .. }));
         let outcome = outcome.map(|answer| Answered { answer, service, took });
-        Self { outcome, change, transaction, is_forgotten }
+        Self { outcome, change, transaction, is_repeatable }
     }
 }
 
@@ -193,29 +194,20 @@ impl Drop for Submission {
 
 impl Submission {
     /// Waits for the result. `None` if the client was closed first.
-    pub(crate) async fn outcome(self) -> Option<Result<Answered, OperationError>> {
+    pub(crate) async fn outcome(mut self) -> Option<Result<Answered, OperationError>> {
         self.ended().await.map(|ended| ended.outcome)
     }
 
     /// Waits for the result, with the id of a change. `None` if the client was closed first.
-    pub(crate) async fn ended(mut self) -> Option<Ended> {
-        self.receive().await
-    }
-
-    async fn receive(&mut self) -> Option<Ended> {
+    pub(crate) async fn ended(&mut self) -> Option<Ended> {
         let ended = (&mut self.ended).await.ok()?;
         self.admission.iter().filter(|_| ended.outcome.is_ok()).for_each(Admission::grant);
         Some(ended)
     }
 
-    /// Waits for the result of a read.
-    pub(crate) async fn read(mut self, table: &str) -> Result<Answered, ReadError> {
-        self.wait(table).await
-    }
-
     /// Waits for the result of a read. If the future is dropped before it returns, call this again.
     pub(crate) async fn wait(&mut self, table: &str) -> Result<Answered, ReadError> {
-        let ended = self.receive().await.ok_or(ReadError::Closed)?;
+        let ended = self.ended().await.ok_or(ReadError::Closed)?;
         ended.outcome.map_err(|error| ReadError::from_session(error, table))
     }
 }
@@ -278,12 +270,8 @@ impl Client {
 
     /// Asks a node for its cluster record, and returns the newest record that the client knows then.
     pub async fn refresh_record(&self) -> Result<Arc<ClusterRecord>, ReadError> {
-        self.driver
-            .submit(Request::new(AskRecord {}), None, &self.driver.profile)
-            .map_err(|error| ReadError::from_session(error, ""))?
-            .read("")
-            .await
-            .map(|done| record_of(done.answer))
+        let outcome = self.perform(Request::new(AskRecord {})).await.ok_or(ReadError::Closed)?;
+        outcome.map(record_of).map_err(|error| ReadError::from_session(error, ""))
     }
 
     pub(crate) async fn change_tables(

@@ -27,18 +27,18 @@ mod verify;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoit_protocol::Key;
 use quoit_protocol::index::{EntryContent, FIELDS_BYTES_MAX, IndexedValue};
 pub use quoit_protocol::index::{FieldValue, NoEntry, SortRange};
 use quoit_protocol::schema::{key_schema, key_type};
-use quoit_protocol::{FailureCode, Key};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexProjection, Phase};
 use quoit_ring::{ClusterRecord, HybridTime, RingKey, TableId};
-use quoit_session::Trail;
 
 pub use self::pages::{IndexPage, IndexPages};
 pub use self::verify::{Fault, FaultKind, Verification, Verifier, VerifyError, VerifyEvent};
 use crate::client::new_table_pauses;
 use crate::items::{Item, KeySchema, KeyType};
+use crate::pages::invalid;
 use crate::{Client, ReadError, Table};
 
 /// A handle for an active index, with the settings of its table's handle. Cheap to clone.
@@ -233,13 +233,5 @@ fn check_value(value: &FieldValue, field: &IndexField) -> Result<(), ReadError> 
             )))
         }
         IndexField::Attribute(_) | IndexField::Pointer(_) => Ok(()),
-    }
-}
-
-fn invalid(reason: &str) -> ReadError {
-    ReadError::Refused {
-        code: FailureCode::Invalid,
-        message: reason.to_owned(),
-        trail: Trail::default(),
     }
 }

@@ -214,10 +214,7 @@ impl Pages {
                 State::Export(export) => {
                     export.next(&self.table, self.page_items).await?.map(|it| it.page)
                 }
-                State::Invalid(reason) => {
-                    let (message, trail) = (reason.clone(), Trail::default());
-                    return Err(ReadError::Refused { code: FailureCode::Invalid, message, trail });
-                }
+                State::Invalid(reason) => return Err(invalid(reason)),
             };
             let Some(page) = page else { return Ok(None) };
             self.position = page.after;
@@ -247,4 +244,10 @@ pub(crate) async fn page_with_lag(
         Answer::Other(ClientResponse::IndexPage(page)) => Ok(page),
         other => unreachable!("the session answers with a page, not {other:?}"),
     }
+}
+
+/// The refusal of a read that the client itself has found invalid.
+pub(crate) fn invalid(reason: &str) -> ReadError {
+    let message = reason.to_owned();
+    ReadError::Refused { code: FailureCode::Invalid, message, trail: Trail::default() }
 }

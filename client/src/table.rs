@@ -302,11 +302,7 @@ impl Table {
     /// # Ok(()) });
     /// ```
     pub async fn get(&self, key: impl IntoKey) -> Result<Reading, ReadError> {
-        self.get_key(key.into_key()).await
-    }
-
-    pub(crate) async fn get_key(&self, key: Key) -> Result<Reading, ReadError> {
-        self.end_get(self.begin_get(key)).await
+        self.end_get(self.begin_get(key.into_key())).await
     }
 
     pub(crate) fn begin_get(&self, key: Key) -> Result<BegunGet, ReadError> {
@@ -326,8 +322,8 @@ impl Table {
         &self,
         begun: Result<BegunGet, ReadError>,
     ) -> Result<Reading, ReadError> {
-        let BegunGet { submission, of_session } = begun?;
-        let done = submission.read(self.name()).await?;
+        let BegunGet { mut submission, of_session } = begun?;
+        let done = submission.wait(self.name()).await?;
         let (level, _) = self.levels();
         match done.answer {
             Answer::Got(got) => {

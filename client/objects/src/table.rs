@@ -202,15 +202,6 @@ impl Table {
         Ok(page)
     }
 
-    /// Reads the keys of a virtual node that follow `after`.
-    pub(crate) async fn keys(
-        &self,
-        vnode: VnodeIndex,
-        after: Option<Key>,
-    ) -> Result<KeyPage, Error> {
-        self.some_keys(vnode, after, PAGE_ROWS).await
-    }
-
     /// Reads up to `limit` keys of a virtual node that follow `after`. The keys of a partition are adjacent.
     pub async fn some_keys(
         &self,

@@ -295,7 +295,7 @@ async fn each_page<'a>(
     let mut after = None;
     let mut outcome = Ok(());
     loop {
-        let page = table.keys(vnode, after).await?;
+        let page = table.some_keys(vnode, after, PAGE_ROWS).await?;
         if !page.keys.is_empty() {
             outcome = outcome.and(examine(page.keys).await);
         }

@@ -123,6 +123,7 @@ impl Session {
         let is_for_keys = pending.routing.is_some() && is_counted;
         let Request { message: asked, only_node } = &pending.operation.request;
         let routing = || pending.routing.expect("the operation was sent");
+        let record = || self.record.as_ref().expect("the operation was sent");
         let is_of_other_node =
             only_node.zip(response.node()).is_some_and(|(asked, named)| asked != named);
         let answer = match response {
@@ -156,25 +157,20 @@ impl Session {
                 check::verify_edited(&edited, routing()).map(|()| Answer::Edited(edited))
             }
             ClientResponse::Transacted(answer) => {
-                let record = self.record.as_ref().expect("the operation was sent");
-                transaction::verify(&answer, asked, record).map(|()| Answer::Transacted(answer))
+                transaction::verify(&answer, asked, record()).map(|()| Answer::Transacted(answer))
             }
             ClientResponse::Page(page) => {
-                let record = self.record.as_ref().expect("the operation was sent");
-                check::verify_page(&page, asked, routing(), record).map(|()| Answer::Page(page))
+                check::verify_page(&page, asked, routing(), record()).map(|()| Answer::Page(page))
             }
             ClientResponse::Lane(page) => {
-                let record = self.record.as_ref().expect("the operation was sent");
-                check::verify_lane(&page, asked, record).map(|()| Answer::Other(page.into()))
+                check::verify_lane(&page, asked, record()).map(|()| Answer::Other(page.into()))
             }
             ClientResponse::IndexPage(answer) => {
-                let record = self.record.as_ref().expect("the operation was sent");
-                check::verify_page(&answer.page, &check::plain_request(asked), routing(), record)
+                check::verify_page(&answer.page, &check::plain_request(asked), routing(), record())
                     .map(|()| Answer::Other(answer.into()))
             }
             ClientResponse::SpanPage(answer) => {
-                let record = self.record.as_ref().expect("the operation was sent");
-                check::verify_span(&answer, asked, record).map(|()| Answer::Other(answer.into()))
+                check::verify_span(&answer, asked, record()).map(|()| Answer::Other(answer.into()))
             }
             ClientResponse::KeyPage(page) => {
                 check::verify_keys(&page, asked).map(|()| Answer::Other(page.into()))

@@ -26,7 +26,6 @@ struct Rank {
 /// The node with the lowest rank so far. Ties are broken at random.
 #[derive(Default)]
 struct Best {
-    penalty: Option<u32>,
     key: Option<(Rank, u64)>,
     node: Option<(NodeId, LinkId)>,
 }
@@ -56,7 +55,7 @@ impl Best {
         };
         let key = (rank, tie_breaker());
         if self.key.is_none_or(|best| key < best) {
-            *self = Self { penalty: Some(rank.penalty), key: Some(key), node: Some((node, link)) };
+            *self = Self { key: Some(key), node: Some((node, link)) };
         }
     }
 }
@@ -174,7 +173,7 @@ impl Session {
                 }
             }
         }
-        if best.penalty.is_some_and(|penalty| penalty <= TRIED) {
+        if best.key.is_some_and(|(rank, _)| rank.penalty <= TRIED) {
             return best.choice();
         }
         // Sending to another member would not help: it would forward the request to the same overloaded primaries.

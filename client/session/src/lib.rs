@@ -41,6 +41,7 @@ mod unanswered;
 mod window;
 
 pub use datacenter::DatacenterError;
+pub use link::hello;
 pub use operation::{Answer, Operation, OperationError, OperationId, Request, Retry, Service};
 pub use random::Seed;
 pub use retry::own_refusal;

@@ -6,7 +6,7 @@ use quoit_protocol::{
     AskRecord, ClientRequest, ClientResponse, FailureCode, Hello, PROTOCOL_VERSION,
     PROTOCOL_VERSION_MIN, Welcome,
 };
-use quoit_ring::NodeId;
+use quoit_ring::{ClusterId, NodeId};
 
 use crate::peer::{CONNECT_TIMEOUT_US, LinkState, Peer, PeerId};
 use crate::{Effect, Instant, LinkFailure, LinkId, Session};
@@ -21,12 +21,7 @@ impl Session {
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
         assert_eq!(peer.state, LinkState::Opening { link }, "a connection opens once");
         peer.state = LinkState::Greeting { link, request };
-        let hello = Hello {
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            cluster: Some(self.configuration.cluster),
-            client: self.configuration.client.clone(),
-        };
+        let hello = hello(self.configuration.cluster, &self.configuration.client);
         effects.push(Effect::Send { link, request, message: hello.into() });
     }
 
@@ -268,5 +263,15 @@ impl Session {
             let message = ClientRequest::AskRecord(AskRecord {});
             effects.push(Effect::Send { link, request, message });
         }
+    }
+}
+
+/// The first request on each connection of the client with this name.
+pub fn hello(cluster: ClusterId, client: &str) -> Hello {
+    Hello {
+        version_min: PROTOCOL_VERSION_MIN,
+        version_max: PROTOCOL_VERSION,
+        cluster: Some(cluster),
+        client: client.to_owned(),
     }
 }

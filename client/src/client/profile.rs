@@ -7,6 +7,7 @@ use quoit_ring::Level;
 use quoit_session::{Retry, Throttling};
 
 use crate::Session;
+use crate::client::microseconds;
 use crate::tables::quota::Admission;
 
 /// Default timeout of requests.
@@ -224,7 +225,6 @@ impl RetryPolicy {
 
 impl From<RetryPolicy> for Retry {
     fn from(policy: RetryPolicy) -> Self {
-        let microseconds = |after: Duration| u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         Self {
             attempts_max: policy.attempts_max,
             hedge_after_us: policy.hedge_after.map(microseconds),

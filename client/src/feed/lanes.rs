@@ -120,8 +120,9 @@ impl Table {
         let timeout = Some(self.profile.timeout_or_default().saturating_add(wait));
         let profile = Profile { timeout, ..self.profile.clone() };
         let submission = self.driver.submit(Request::new(Box::new(request)), None, &profile);
-        let submission = submission.map_err(|error| ReadError::from_session(error, self.name()))?;
-        match submission.read(self.name()).await?.answer {
+        let mut submission =
+            submission.map_err(|error| ReadError::from_session(error, self.name()))?;
+        match submission.wait(self.name()).await?.answer {
             Answer::Other(ClientResponse::Lane(page)) => {
                 LaneRefusal::check(&page)?;
                 Ok(page)

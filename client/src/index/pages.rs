@@ -8,9 +8,9 @@ use quoit_protocol::{Head, Item, Key, Scan};
 use quoit_ring::VnodeIndex;
 use quoit_session::{Request, Trail};
 
-use super::{Index, IndexRow, invalid};
+use super::{Index, IndexRow};
 use crate::ReadError;
-use crate::pages::{Export, PAGE_ITEMS, PAGE_ITEMS_MAX, page_with_lag};
+use crate::pages::{Export, PAGE_ITEMS, PAGE_ITEMS_MAX, invalid, page_with_lag};
 
 /// A page of an index.
 #[derive(Debug, Clone, PartialEq, Eq)]

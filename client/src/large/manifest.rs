@@ -1,6 +1,6 @@
 //! The stored form of large values: manifests, and the keys of parts.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::PART_BYTES;
@@ -34,12 +34,9 @@ impl UploadId {
 
     /// The upload of a part's key; `None` for other keys.
     pub(super) fn of_part(key: &Key) -> Option<Self> {
-        let bytes: &[u8; PART_KEY_BYTES] = key.partition[..].try_into().ok()?;
-        let half = |at: usize| {
-            let half: [u8; 8] = bytes[at..at + 8].try_into().expect("a half has eight bytes");
-            u64::from_be_bytes(half)
-        };
-        key.sort.is_empty().then(|| Self(half(0), half(8)))
+        let mut bytes = &key.partition[..];
+        let is_part = bytes.len() == PART_KEY_BYTES && key.sort.is_empty();
+        is_part.then(|| Self(bytes.get_u64(), bytes.get_u64()))
     }
 }
 

@@ -31,7 +31,7 @@ impl ReadAhead {
     pub(super) fn note(&mut self, items: &[Item]) {
         let bytes = |item: &Item| {
             let values: usize = item.siblings.iter().map(|it| it.value.len()).sum();
-            item.key.partition.len() + item.key.sort.len() + values
+            item.key.size_bytes() + values
         };
         self.pages += 1;
         self.items += items.len() as u64;

@@ -133,8 +133,7 @@ impl Table {
         key: impl IntoKey,
         context: &Context,
     ) -> Result<Written, ConditionError> {
-        let condition = KeyCondition::Context(context.bytes.clone());
-        Ok(self.change(key, condition, KeyAction::Delete).await?.written)
+        Ok(self.change(key, context.into(), KeyAction::Delete).await?.written)
     }
 
     /// Adds a number to the value of a key, and returns the sum. Only `register` tables support this. The value is a
@@ -326,17 +325,15 @@ impl Table {
         repeats: Option<ChangeId>,
     ) -> Result<Answered, ChangeFailure> {
         let error_of = |error| WriteError::from_session(error, self.name());
-        let submission = self
+        let mut submission = self
             .driver
             .submit(request, None, &self.profile)
             .map_err(|error| ChangeFailure::Failed { id: repeats, error: error_of(error) })?;
         let Some(ended) = submission.ended().await else {
             return Err(ChangeFailure::Failed { id: repeats, error: WriteError::Closed });
         };
-        ended.outcome.map_err(error_of).map_err(|error| {
-            let id = ended.change.filter(|_| error.is_unknown() && !ended.is_forgotten);
-            ChangeFailure::Failed { id, error }
-        })
+        let id = ended.change.filter(|_| ended.is_repeatable);
+        ended.outcome.map_err(|error| ChangeFailure::Failed { id, error: error_of(error) })
     }
 
     /// Adds the time to live of this handle to a value that has none.

@@ -138,8 +138,7 @@ impl Table {
         context: &Context,
     ) -> Result<Written, ConditionError> {
         if self.is_register() {
-            let condition = KeyCondition::Context(context.bytes.clone());
-            return Ok(self.change(key, condition, KeyAction::put(value)).await?.written);
+            return Ok(self.change(key, context.into(), KeyAction::put(value)).await?.written);
         }
         // `change` would lose the time of the context, which matters if the context is empty.
         self.put_if(key.into_key(), value.into(), Some(context)).await

@@ -263,7 +263,7 @@ impl Table {
         };
         let table = self.definition.clone();
         async move {
-            let submission = submitted.map_err(|error| FailedEdit { error, id: repeats })?;
+            let mut submission = submitted.map_err(|error| FailedEdit { error, id: repeats })?;
             let Some(ended) = submission.ended().await else {
                 return Err(FailedEdit { error: error_of(WriteError::Closed, repeats), id: None });
             };
@@ -274,8 +274,7 @@ impl Table {
                 Ok(other) => unreachable!("an edit is answered with `Edited`, not {other:?}"),
                 Err(error) => {
                     let error = WriteError::from_session(error, &table.name);
-                    let repeatable =
-                        ended.change.filter(|_| error.is_unknown() && !ended.is_forgotten);
+                    let repeatable = ended.change.filter(|_| ended.is_repeatable);
                     Err(FailedEdit { error: error_of(error, repeatable), id: ended.change })
                 }
             }

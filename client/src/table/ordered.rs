@@ -276,14 +276,14 @@ impl Cluster for Connection {
         let submission = self.driver.submit(request, level, &self.profile);
         Box::pin(async move {
             // If a repetition is not sent, the outcome of the earlier change is still unknown.
-            let submission = submission
+            let mut submission = submission
                 .map_err(|error| if repeats.is_some() { unknown() } else { error.into() })?;
             let Some(ended) = submission.ended().await else {
                 // The client was closed.
                 let unreachable = OperationError::Unreachable { trail: Trail::default() };
                 return Err(if is_write { unknown() } else { unreachable.into() });
             };
-            let change = ended.change.filter(|_| !ended.is_forgotten);
+            let change = ended.change.filter(|_| ended.is_repeatable);
             let answered = ended.outcome.map_err(|error| Failed { error, change })?;
             Ok(Answered { answer: answered.answer, service: answered.service })
         })

@@ -149,7 +149,7 @@ impl Table {
         let mut pauses = PAUSES;
         for rounds in 1..=ROUNDS_MAX {
             let Reading { mut siblings, context, .. } =
-                self.get_key(key.clone()).await.map_err(UpdateError::Read)?;
+                self.get(key.clone()).await.map_err(UpdateError::Read)?;
             siblings.sort_by_key(|value| value.written);
             let value = match change(&siblings) {
                 Change::Put(value) => Some(value),

@@ -84,7 +84,7 @@ impl Table {
         let context = match self.definition.options.policy {
             ConflictPolicy::Latest | ConflictPolicy::Register => Context::none(),
             ConflictPolicy::Siblings => {
-                self.get_key(key.clone()).await.map_err(WriteError::Read)?.context
+                self.get(key.clone()).await.map_err(WriteError::Read)?.context
             }
         };
         self.write(key, Some(value), &context).await

@@ -26,7 +26,8 @@ impl Transaction {
         let writes = transact.writes();
         let profile = self.profile.clone().or(&self.entries[0].table.profile);
         let submitted = self.client.driver.submit(Request::new(transact), None, &profile);
-        let submission = submitted.map_err(|error| self.failure(error, writes, self.repeats))?;
+        let mut submission =
+            submitted.map_err(|error| self.failure(error, writes, self.repeats))?;
         let Some(ended) = submission.ended().await else {
             return Err(match (writes, self.repeats) {
                 (true, Some(id)) => TransactionError::Unknown { id, error: WriteError::Closed },
@@ -41,8 +42,7 @@ impl Transaction {
             }
             Ok(other) => unreachable!("a transaction is answered with `Transacted`, not {other:?}"),
             Err(error) => {
-                let is_unknown = matches!(error, OperationError::Unknown { .. });
-                let repeatable = ended.transaction.filter(|_| is_unknown && !ended.is_forgotten);
+                let repeatable = ended.transaction.filter(|_| ended.is_repeatable);
                 Err(self.failure(error, writes, repeatable))
             }
         }

@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quoit_quic::{NameResolver, ResolveError};
 use quoit_ring::{Address, canonical};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::transport::connection::LinkEvent;
@@ -24,15 +24,9 @@ pub(crate) struct Contacts {
 impl Contacts {
     /// The IP addresses of all contact points, each once, and the errors of the names that have none.
     async fn resolve(&self) -> (Vec<SocketAddr>, Vec<ResolveError>) {
-        let mut lookups = JoinSet::new();
-        for (at, address) in self.addresses.iter().cloned().enumerate() {
-            let resolver = self.resolver.clone();
-            lookups.spawn(async move { (at, resolver.resolve(&address).await) });
-        }
-        let mut results = lookups.join_all().await;
-        results.sort_by_key(|(at, _)| *at);
+        let lookups = self.addresses.iter().map(|address| self.resolver.resolve(address));
         let (mut found, mut errors) = (Vec::new(), Vec::new());
-        for (_, result) in results {
+        for result in join_all(lookups).await {
             match result {
                 Ok(addresses) => {
                     let addresses = addresses.into_iter().map(canonical);

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quinn::Endpoint;
-use quoit_protocol::{ClientRequest, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
+use quoit_protocol::{ClientRequest, Hello};
 use quoit_ring::ClusterId;
 use quoit_session::{
     Answer, Configuration, Effect, Event, Instant, LinkFailure, LinkId, OperationError,
@@ -68,14 +68,6 @@ struct PendingReply {
     kind: Kind,
 }
 
-/// What has ended the driver's wait.
-enum Woken {
-    /// The number of commands; 0 if all handles are gone.
-    Commands(usize),
-    LinkEvents,
-    Timer,
-}
-
 impl Driver {
     pub(crate) fn new(
         configuration: Configuration,
@@ -87,12 +79,7 @@ impl Driver {
         known: watch::Sender<Known>,
     ) -> Self {
         let (link_event_sender, link_events) = mpsc::channel(LINK_EVENTS_MAX);
-        let hello = Hello {
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            cluster: Some(configuration.cluster),
-            client: configuration.client.clone(),
-        };
+        let hello = quoit_session::hello(configuration.cluster, &configuration.client);
         Self {
             cluster: configuration.cluster,
             session: Session::new(configuration, seed),
@@ -129,9 +116,9 @@ impl Driver {
         let mut commands = Vec::with_capacity(BATCH_MAX);
         let mut link_events = Vec::with_capacity(BATCH_MAX);
         let done = loop {
-            match self.wait(&mut commands, &mut link_events).await {
-                Woken::Commands(0) => break None,
-                Woken::Commands(_) | Woken::LinkEvents | Woken::Timer => {}
+            let has_handles = self.wait(&mut commands, &mut link_events).await;
+            if !has_handles {
+                break None;
             }
             // Let tasks run that are about to submit requests, so that these share the batch.
             tokio::task::yield_now().await;
@@ -156,11 +143,12 @@ impl Driver {
         }
     }
 
+    /// Waits for commands, events or the next deadline. Returns `false` if all handles are gone.
     async fn wait(
         &mut self,
         commands: &mut Vec<Command>,
         link_events: &mut Vec<LinkEvent>,
-    ) -> Woken {
+    ) -> bool {
         let deadlines = [self.session.next_deadline(), self.coalescing.next_deadline()];
         let deadline = deadlines.into_iter().flatten().min();
         if let Some(deadline) = deadline.map(|at| self.clock.timer(at))
@@ -169,9 +157,9 @@ impl Driver {
             self.alarm.as_mut().reset(deadline);
         }
         tokio::select! {
-            count = self.commands.recv_many(commands, BATCH_MAX) => Woken::Commands(count),
-            _ = self.link_events.recv_many(link_events, BATCH_MAX) => Woken::LinkEvents,
-            () = self.alarm.as_mut(), if deadline.is_some() => Woken::Timer,
+            count = self.commands.recv_many(commands, BATCH_MAX) => count > 0,
+            _ = self.link_events.recv_many(link_events, BATCH_MAX) => true,
+            () = self.alarm.as_mut(), if deadline.is_some() => true,
         }
     }
 

@@ -8,10 +8,7 @@ use bytes::BytesMut;
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
 use quoit_protocol::founding::{Finding, Found, FoundingMessage};
 use quoit_protocol::frame::{BODY_BYTES_MAX, take_frame};
-use quoit_protocol::{
-    ClientRequest, ClientResponse, FailureCode, Frame, Hello, PROTOCOL_VERSION,
-    PROTOCOL_VERSION_MIN,
-};
+use quoit_protocol::{ClientRequest, ClientResponse, FailureCode, Frame};
 use quoit_ring::ClusterId;
 use quoit_session::{LinkFailure, LinkId};
 
@@ -81,12 +78,7 @@ impl FoundingClient {
         stream: &mut Stream<'_>,
         request: Found,
     ) -> Result<Finding, LinkFailure> {
-        let hello = ClientRequest::from(Hello {
-            version_min: PROTOCOL_VERSION_MIN,
-            version_max: PROTOCOL_VERSION,
-            cluster: Some(self.cluster),
-            client: self.name.clone(),
-        });
+        let hello = ClientRequest::from(quoit_session::hello(self.cluster, &self.name));
         let silent = |reason: &str| Ok(Finding::Silent(reason.to_owned()));
         match ClientResponse::read(&stream.ask(|buffer| hello.put(1, buffer)).await?) {
             Ok(ClientResponse::Welcome(welcome)) if welcome.record.is_some() => {

@@ -13,7 +13,7 @@ use quoit_ring::{Code, Level, VnodeIndex};
 
 use super::Bucket;
 use crate::format::FORMAT;
-use crate::table::{Pending, Table, key_of};
+use crate::table::{PAGE_ROWS, Pending, Table, key_of};
 use crate::{Error, Id};
 
 /// Maximum number of attempts to write a chunk, and to read one at a quorum. One failed request should not end a long transfer.
@@ -52,7 +52,7 @@ impl ChunkId {
     pub(super) async fn all_in(table: &Table, vnode: VnodeIndex) -> Result<BTreeSet<Self>, Error> {
         let (mut chunks, mut after) = (BTreeSet::new(), None);
         loop {
-            let page = table.keys(vnode, after).await?;
+            let page = table.some_keys(vnode, after, PAGE_ROWS).await?;
             chunks.extend(page.keys.iter().filter_map(Self::of_key));
             after = page.after;
             if after.is_none() {
