@@ -148,15 +148,12 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
     let length = key.partition.len() + key.sort.len();
     let limit = cluster.limits().key_bytes_max as usize;
     if key.partition.is_empty() {
-        return Err(not_done(FailureCode::Invalid, "the partition key is empty"));
+        return Err(invalid("the partition key is empty"));
     }
     if length > limit && !is_only_for_nodes(routing.table, cluster) {
-        return Err(not_done(
-            FailureCode::Invalid,
-            format!(
-                "the key has {length} bytes; partition key and sort key together may have {limit}"
-            ),
-        ));
+        return Err(invalid(format!(
+            "the key has {length} bytes; partition key and sort key together may have {limit}"
+        )));
     }
     held_key_of(routing, key, cluster)
 }
@@ -172,13 +169,12 @@ fn held_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<StoredK
         ));
     }
     StoredKey::new(token, routing.table, &key.partition, &key.sort)
-        .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+        .map_err(|error| invalid(error.to_string()))
 }
 
 /// Whether a table keeps data for another one.
 pub(crate) fn is_hidden(table: TableId, cluster: &Cluster) -> bool {
-    let table = cluster.consensus.current().and_then(|record| record.table_by_id(table));
-    table.is_some_and(Table::is_hidden)
+    cluster.table(table).is_some_and(Table::is_hidden)
 }
 
 /// Whether only nodes use a table. Its keys and values obey the limits of the store, and not those for clients.
@@ -227,7 +223,7 @@ pub(crate) fn admit_rebuild(
     let get = Get { head, key, at_least: Seen::default() };
     let mut parts = admit_get(id, Origin::Nobody, get, turn)?;
     if parts.rebuild_required == 0 {
-        return Err(not_done(FailureCode::Invalid, "the key has no other replica"));
+        return Err(invalid("the key has no other replica"));
     }
     // The primaries together have every acknowledged write. The learner of a joint configuration may lack some.
     parts.tally = primaries_tally(routing, Quorum::of_count(parts.rebuild_required), turn.cluster)?;
@@ -345,17 +341,14 @@ pub(crate) fn admit_scan(
     if longest > turn.cluster.limits().key_bytes_max as usize + 1
         && !is_only_for_nodes(routing.table, turn.cluster)
     {
-        return Err(not_done(
-            FailureCode::Invalid,
-            "the range begins or ends with a longer key than is allowed",
-        ));
+        return Err(invalid("the range begins or ends with a longer key than is allowed"));
     }
     let key = Key { partition: scan.partition, sort: Bytes::new() };
     let token = stored_key_of(routing, &key, turn.cluster)?.token();
     let prefix = partition_prefix(token, routing.table, &key.partition);
     let bound = |sort: &[u8]| Bytes::from([&prefix[..], sort].concat());
     if scan.to.as_ref().is_some_and(|to| *to < scan.from) {
-        return Err(not_done(FailureCode::Invalid, "the range ends before it begins"));
+        return Err(invalid("the range ends before it begins"));
     }
     Ok(ScanParts {
         id,
@@ -418,10 +411,7 @@ pub(crate) fn admit_span(
 ) -> Result<SpanParts, Failure> {
     let Admitted { deadline, .. } = admit(&export.head, turn)?;
     if !(export.head.vnode.0 + 1..=turn.cluster.record()?.vnodes.get()).contains(&end) {
-        return Err(not_done(
-            FailureCode::Invalid,
-            "the run of virtual nodes is empty or too long",
-        ));
+        return Err(invalid("the run of virtual nodes is empty or too long"));
     }
     // The client asks again for the rest.
     let end = end.min(turn.cluster.shard().range(turn.cluster.vnode_count()).end);
@@ -457,10 +447,9 @@ pub(crate) fn welcome(hello: &Hello, turn: &Turn<'_>) -> ClientResponse {
     if let Some(cluster) = hello.cluster
         && cluster != own
     {
-        return not_done(
-            FailureCode::Invalid,
-            format!("this node belongs to cluster {own}, not {cluster}: check the contact points"),
-        )
+        return invalid(format!(
+            "this node belongs to cluster {own}, not {cluster}: check the contact points"
+        ))
         .into();
     }
     Box::new(Welcome {
@@ -496,4 +485,9 @@ fn rebuild_head(routing: Routing) -> Head {
         trace: None,
         is_exempt: false,
     }
+}
+
+/// The failure of a request that is the client's fault.
+fn invalid(reason: impl Into<String>) -> Failure {
+    not_done(FailureCode::Invalid, reason)
 }

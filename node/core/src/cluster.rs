@@ -13,7 +13,9 @@ pub(crate) mod wall_clocks;
 
 use bytes::Bytes;
 use quoit_protocol::{Failure, FailureCode, Limits};
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, ShardId, VnodeCount, VnodeIndex, WallTime};
+use quoit_ring::{
+    ClusterRecord, HybridTime, NodeId, ShardId, Table, TableId, VnodeCount, VnodeIndex, WallTime,
+};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::VersionVector;
 
@@ -144,6 +146,21 @@ impl Cluster {
                 "the cluster has no record yet: a majority of its initial members must be up once",
             )
         })
+    }
+
+    /// The table with this id in the record in force.
+    pub(crate) fn table(&self, id: TableId) -> Option<&Table> {
+        self.consensus.current()?.table_by_id(id)
+    }
+
+    /// Whether the node is this one, or a connected peer that uses at least this version of the peer protocol.
+    pub(crate) fn understands(&self, node: NodeId, version: u16) -> bool {
+        node == self.own() || self.liveness.speaks(node, version)
+    }
+
+    /// Whether the node is this one, or a connected peer that gossip considers alive.
+    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+        node == self.own() || self.liveness.is_up(node)
     }
 
     /// Whether the node is this one or connected to it.

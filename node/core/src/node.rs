@@ -464,7 +464,7 @@ impl NodeCore {
     /// Starts exchanges with the other replicas at once, if the request asks for that.
     pub(crate) fn run_exchanges(&mut self, what: AskRepair, now: Now) {
         if what.run {
-            let table = what.table.and_then(|table| self.record()?.table_by_id(table));
+            let table = what.table.and_then(|table| self.cluster.table(table));
             let placement = table.map(Table::placement);
             self.shard.anti_entropy.run(Wanted { placement, vnode: what.vnode }, now.instant);
         }

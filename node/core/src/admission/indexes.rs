@@ -7,7 +7,9 @@ use quoit_ring::tracking::{Index, IndexProjection, Phase};
 use quoit_ring::{Level, Table, TableId};
 use quoit_storage::engine::Direction;
 
-use super::{Admitted, admit, admit_export, admit_scan, rows, stored_key_of, strict_tally};
+use super::{
+    Admitted, admit, admit_export, admit_scan, invalid, rows, stored_key_of, strict_tally,
+};
 use crate::cluster::Cluster;
 use crate::coordinator::scan::ScanParts;
 use crate::index::local::QueryParts;
@@ -116,13 +118,9 @@ pub(crate) fn active_index(
                 record.epoch, id.0
             ),
         )),
-        None => Err(invalid(&format!(
+        None => Err(invalid(format!(
             "the table {} has no index with the id {}: it was dropped",
             table.name, id.0
         ))),
     }
-}
-
-fn invalid(reason: &str) -> Failure {
-    not_done(FailureCode::Invalid, reason)
 }

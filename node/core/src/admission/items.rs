@@ -3,13 +3,12 @@
 use quoit_items::Item;
 use quoit_protocol::edit::{EditAction, EditKey};
 use quoit_protocol::schema::ItemRules;
-use quoit_protocol::{Failure, FailureCode, Key};
+use quoit_protocol::{Failure, Key};
 use quoit_ring::{HybridTime, Table, TableSchema, WallTime};
 
-use super::RoutedWrite;
 use super::values::check_value;
+use super::{RoutedWrite, invalid};
 use crate::coordinator::register::{Action, BlindWindow, EditTask, NewValue, RegisterTask};
-use crate::messages::operation::not_done;
 use crate::turn::Turn;
 use crate::turn::expiry::{ValueExpiry, corrected_time};
 
@@ -100,8 +99,4 @@ fn has_no_schema() -> Failure {
 
 fn keys_text(schema: &TableSchema) -> String {
     schema.keys.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-fn invalid(reason: impl Into<String>) -> Failure {
-    not_done(FailureCode::Invalid, reason)
 }

@@ -5,11 +5,10 @@
 
 use quoit_protocol::change::{KeyAction, may_create};
 use quoit_protocol::transaction::Work;
-use quoit_protocol::{Failure, FailureCode, Key};
+use quoit_protocol::{Failure, Key};
 use quoit_ring::Table;
 
-use super::KeyMessage;
-use crate::messages::operation::not_done;
+use super::{KeyMessage, invalid};
 
 /// Refuses a request for a single key that bypasses the directory, or that could damage a manifest.
 pub(super) fn check_message(message: &KeyMessage, table: &Table) -> Result<(), Failure> {
@@ -50,8 +49,4 @@ pub(super) fn check_work(work: &Work, key: &Key, table: &Table) -> Result<(), Fa
 
 fn takes_no_keys(table: &Table) -> Failure {
     invalid(table.refusal_of_keys().expect("its values name data"))
-}
-
-fn invalid(reason: String) -> Failure {
-    not_done(FailureCode::Invalid, reason)
 }

@@ -12,7 +12,7 @@ use super::items::{check_task, edit_task};
 use super::replicas::present_routing;
 use super::tasks::admit_task;
 use super::values::{adopt_context_time, content_of, open_context};
-use super::{RoutedWrite, adopt_client_time, ordered, rebuild_head, route_write};
+use super::{RoutedWrite, adopt_client_time, invalid, ordered, rebuild_head, route_write};
 use crate::cluster::Cluster;
 use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
 use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, RULES_SINCE};
@@ -168,15 +168,12 @@ fn forwarded_time(turn: &Turn<'_>) -> HybridTime {
 
 /// The failure of a change in a table with another policy.
 pub(crate) fn no_conditions_in(routed: &RoutedWrite, cluster: &Cluster) -> Failure {
-    let table = cluster.record().ok().and_then(|record| record.table_by_id(routed.routing.table));
-    not_done(
-        FailureCode::Invalid,
-        format!(
-            "the table {} has the policy {}, and only register tables have exact conditions",
-            table.map_or("", |table| table.name.as_str()),
-            routed.options.policy
-        ),
-    )
+    let table = cluster.table(routed.routing.table);
+    invalid(format!(
+        "the table {} has the policy {}, and only register tables have exact conditions",
+        table.map_or("", |table| table.name.as_str()),
+        routed.options.policy
+    ))
 }
 
 /// Determines the routing of a key that is to be rebuilt.
@@ -252,8 +249,7 @@ pub(super) fn adopt_begin(
     adopt_client_time(begun, turn).map_err(|failure| match failure.code {
         // A client chooses a new id for a change that it has sent only once. The id of a repeated change stays the
         // same, so to try again would not help.
-        FailureCode::TimeAhead if is_repeated => not_done(
-            FailureCode::Invalid,
+        FailureCode::TimeAhead if is_repeated => invalid(
             "the id of the change contains a time far ahead of this node's clock, so it is \
              unknown whether an earlier attempt has made the change",
         ),

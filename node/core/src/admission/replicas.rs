@@ -3,6 +3,7 @@
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, NodeId, Preference, Quorum, QuorumError, TableOptions};
 
+use super::invalid;
 use crate::cluster::Cluster;
 use crate::cluster::quorum::Tally;
 use crate::messages::operation::{Routing, not_done};
@@ -92,7 +93,7 @@ fn quorum_of(
             ),
             QuorumError::Level(error) => error.to_string(),
         };
-        not_done(FailureCode::Invalid, message)
+        invalid(message)
     })
 }
 

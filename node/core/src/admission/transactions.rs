@@ -11,7 +11,7 @@ use siphasher::sip::SipHasher13;
 use super::items::{check_task, edit_task};
 use super::registers::{action_of, adopt_begin, condition_of};
 use super::tasks::hidden_value;
-use super::{RoutedWrite, admit, stored_key_of, unknown_table};
+use super::{RoutedWrite, admit, invalid, stored_key_of, unknown_table};
 use crate::coordinator::register::{DecisionTask, PrepareTask, RegisterTask};
 use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::transactions::{PrepareKey, TransactionTask};
@@ -82,7 +82,7 @@ fn check_step(step: &Step, record: &ClusterRecord, turn: &Turn<'_>) -> Result<()
         let reason = format!(
             "the table {name} has the policy {policy}, and only register tables have transactions: create one with `--policy register`"
         );
-        return Err(not_done(FailureCode::Invalid, reason));
+        return Err(invalid(reason));
     }
     if table.has_companions() {
         super::ordered::check_work(&step.work, &step.key, table)?;
@@ -121,7 +121,7 @@ pub(super) fn round_task(
     };
     let record = turn.cluster.record()?;
     if !record.table_by_id(routed.routing.table).is_some_and(|it| record.is_of_decisions(it)) {
-        return Err(not_done(FailureCode::Invalid, "the table keeps no decisions"));
+        return Err(invalid("the table keeps no decisions"));
     }
     // Only a later ballot closes a try.
     turn.outbox.clock.observe(time);

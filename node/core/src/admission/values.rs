@@ -5,7 +5,7 @@ use quoit_protocol::{Failure, FailureCode, value_checksum};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Content, VersionVector};
 
-use super::adopt_client_time;
+use super::{adopt_client_time, invalid};
 use crate::cluster::Cluster;
 use crate::cluster::quorum::Tally;
 use crate::messages::context;
@@ -20,7 +20,7 @@ pub(super) fn open_context(
 ) -> Result<VersionVector, Failure> {
     let record = cluster.record()?;
     context::open(record.cluster, record.ring_key, key, context)
-        .map_err(|error| not_done(FailureCode::Invalid, error.to_string()))
+        .map_err(|error| invalid(error.to_string()))
 }
 
 /// Checks a value to be written; `None` deletes the key. Returns the bytes as well if the value is out-of-line.
@@ -45,11 +45,11 @@ pub(super) fn check_value(
     let limit = cluster.limits().value_bytes_max as usize;
     if value.len() > limit {
         let reason = format!("the value has {} bytes; a value may have {limit}", value.len());
-        return Err(not_done(FailureCode::Invalid, reason));
+        return Err(invalid(reason));
     }
     if value_checksum(key.token(), value) != checksum {
         let reason = "the value does not have the checksum that came with it: send it again";
-        return Err(not_done(FailureCode::Invalid, reason));
+        return Err(invalid(reason));
     }
     Ok(())
 }
@@ -87,8 +87,7 @@ pub(super) fn adopt_context_time(
     adopt_client_time(context.greatest(), turn).map_err(|failure| match failure.code {
         // A client reacts to `TimeAhead` by setting its session back to this node's time and repeating the
         // request. That would not help here, because the context would be the same.
-        FailureCode::TimeAhead => not_done(
-            FailureCode::Invalid,
+        FailureCode::TimeAhead => invalid(
             "the context contains a time far ahead of this node's clock: check the clocks of the \
              cluster's nodes",
         ),

@@ -3,7 +3,7 @@
 use quoit_protocol::feed::{KeyFilter, LanePosition, ReadLane};
 use quoit_protocol::{Failure, FailureCode};
 
-use super::admit;
+use super::{admit, invalid};
 use crate::cluster::ClientRequestId;
 use crate::feed::watch::LaneRead;
 use crate::messages::lane::LaneId;
@@ -23,19 +23,20 @@ pub(crate) fn admit_lane_read(
         let reason = "this node has not heard of the feed yet: try again";
         return Err(not_done(FailureCode::NotServing, reason));
     }
-    let invalid = |reason: &str| Err(not_done(FailureCode::Invalid, reason));
     let Some(tracking) = record.table_by_id(table).and_then(|table| table.tracking.as_ref()) else {
-        return invalid("the table has no feed: turn it on with `quoit tables alter --feed on`");
+        return Err(invalid(
+            "the table has no feed: turn it on with `quoit tables alter --feed on`",
+        ));
     };
     let Some(lane) = request.lane().filter(|lane| tracking.lanes.contains(*lane)) else {
-        return invalid(&format!("the table's lanes are 0 to {}", tracking.lanes.get() - 1));
+        return Err(invalid(format!("the table's lanes are 0 to {}", tracking.lanes.get() - 1)));
     };
     if request.from == LanePosition::Number(0) {
-        return invalid("the events of a lane are numbered from 1 on");
+        return Err(invalid("the events of a lane are numbered from 1 on"));
     }
     let key_bytes = request.filter.as_ref().map_or(0, KeyFilter::size_bytes);
     if key_bytes > turn.cluster.limits().key_bytes_max as usize {
-        return invalid("the key to watch is longer than keys may be");
+        return Err(invalid("the key to watch is longer than keys may be"));
     }
     let is_kept = tracking.feed_by_id(request.feed).is_some();
     let place = (LaneId { table, lane }, tracking.log);

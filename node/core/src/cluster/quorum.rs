@@ -276,16 +276,19 @@ impl Tally {
 
     /// Whether a replica was asked and has not answered.
     pub fn is_waiting(&self, node: NodeId) -> bool {
-        self.replicas
-            .iter()
-            .any(|(preference, answer)| preference.node() == node && *answer == Answer::Waiting)
+        self.has_answer_in(node, &[Answer::Waiting])
     }
 
     /// Whether a replica has answered successfully.
     pub fn has_counted(&self, node: NodeId) -> bool {
-        self.replicas
-            .iter()
-            .any(|(preference, answer)| preference.node() == node && *answer == Answer::Counted)
+        self.has_answer_in(node, &[Answer::Counted])
+    }
+
+    /// Whether the answer of a node is in one of the given states.
+    #[inline]
+    fn has_answer_in(&self, node: NodeId, answers: &[Answer]) -> bool {
+        let mut replicas = self.replicas.iter();
+        replicas.any(|(preference, answer)| preference.node() == node && answers.contains(answer))
     }
 
     /// Whether a node was not asked and its answer would count.
@@ -388,17 +391,12 @@ impl Tally {
 
     /// Number of answers that count and are in one of the given states. A primary and its fallback count once.
     fn count_of(&self, answers: &[Answer]) -> usize {
-        let has_state = |node: NodeId| {
-            let mut replicas = self.replicas.iter();
-            replicas
-                .any(|(preference, answer)| preference.node() == node && answers.contains(answer))
-        };
         let counts = |(preference, answer): &&(Preference, Answer)| match preference {
             _ if !self.counts(*preference) => false,
             // Counted with the primary that it stands in for.
             Preference::Fallback(node) if self.stands_in_for(*node).is_some() => false,
             Preference::Primary(node) if !answers.contains(answer) => {
-                self.fallbacks_of(*node).any(has_state)
+                self.has_fallback_in(*node, answers)
             }
             Preference::Primary(_) | Preference::Fallback(_) => answers.contains(answer),
         };

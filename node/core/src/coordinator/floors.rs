@@ -80,7 +80,7 @@ pub(super) fn is_refused_by_floor(policy: ConflictPolicy, time: HybridTime) -> b
 
 /// Whether a node understands messages with floors.
 pub(crate) fn understands_floors(node: NodeId, cluster: &Cluster) -> bool {
-    node == cluster.own() || cluster.liveness.speaks(node, FLOORS_SINCE)
+    cluster.understands(node, FLOORS_SINCE)
 }
 
 /// The form in which a merged set and its floor are sent to a replica: the floor as a field of the request or,

@@ -30,7 +30,7 @@ const SIBLING_BYTES: usize = 64;
 
 /// Whether a node can be asked for a part of a key's values.
 pub(super) fn gives_parts(node: NodeId, cluster: &Cluster) -> bool {
-    node == cluster.own() || cluster.liveness.speaks(node, PARTS_SINCE)
+    cluster.understands(node, PARTS_SINCE)
 }
 
 /// The last sibling that fits into an answer of `bytes_max` bytes, counted from the oldest; `None` if all fit.

@@ -28,7 +28,7 @@ mod repetition;
 
 use bytes::Bytes;
 use quoit_protocol::index::IndexPage;
-use quoit_protocol::{Got, Item, Key, Page};
+use quoit_protocol::{Got, Item, Page};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
@@ -42,6 +42,7 @@ use super::{
 };
 use crate::cluster::quorum::Tally;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
+use crate::messages::parts::client_key;
 use crate::messages::peer::{PeerPage, Refusal, WireRow};
 use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
 use crate::time::Instant;
@@ -273,7 +274,7 @@ impl ScanOperation {
         for (key, _) in rows.iter().filter(|(_, set)| set.is_none()) {
             readable = false;
             if let Ok(key) = StoredKey::from_bytes(key.clone()) {
-                let key = Key { partition: key.partition(), sort: key.sort() };
+                let key = client_key(&key);
                 turn.outbox.request_rebuild(self.parts.routing, key, node);
             }
         }
@@ -409,7 +410,7 @@ impl ScanOperation {
         let mut items = Vec::with_capacity(self.merged.len());
         for row in &mut self.merged {
             if let Some(Got { siblings, context, .. }) = row.reading.take() {
-                let key = Key { partition: row.key.partition(), sort: row.key.sort() };
+                let key = client_key(&row.key);
                 items.extend((!siblings.is_empty()).then_some(Item { key, siblings, context }));
                 continue;
             }
@@ -424,11 +425,7 @@ impl ScanOperation {
                 }
             };
             if !siblings.is_empty() {
-                items.push(Item {
-                    key: Key { partition: row.key.partition(), sort: row.key.sort() },
-                    siblings,
-                    context,
-                });
+                items.push(Item { key: client_key(&row.key), siblings, context });
             }
         }
         let after = self.after.take();
@@ -439,7 +436,7 @@ impl ScanOperation {
             return self.stretch(after, turn);
         }
         let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
-        let after = after.map(|key| Key { partition: key.partition(), sort: key.sort() });
+        let after = after.map(|key| client_key(&key));
         let mut page = Page { time: HybridTime::ZERO, items, after };
         let response = match self.parts.index_lag_ms {
             Some(lag_ms) => {

@@ -14,7 +14,6 @@ mod list;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use quoit_protocol::Key;
 use quoit_ring::tracking::Phase;
 use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, Table, TableId};
 use quoit_storage::layout::StoredKey;
@@ -24,6 +23,7 @@ use self::list::{List, Report};
 use crate::event::{CoreTask, StorageRequest};
 use crate::messages::lane::LaneId;
 use crate::messages::operation::Job;
+use crate::messages::parts::client_key;
 use crate::messages::tasks::{KeyTask, Offer, WireDot};
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -225,7 +225,7 @@ fn is_first_replica(key: &StoredKey, record: &ClusterRecord, turn: &Turn<'_>) ->
     let token = key.token();
     let mut replicas =
         record.register_coordinators(record.vnodes.vnode_of(token), table.placement(), token);
-    let is_up = |node: &_| *node == turn.own() || turn.cluster.liveness.is_up(*node);
+    let is_up = |node: &_| turn.cluster.is_running(*node);
     replicas.find(is_up) == Some(turn.own())
 }
 
@@ -239,8 +239,4 @@ fn offer(at: &StoredKey, record: &ClusterRecord, turn: &mut Turn<'_>) {
     if let Some((table, lane, key)) = offer {
         turn.outbox.offer(Offer { table, lane, key, events: Vec::new() });
     }
-}
-
-fn client_key(key: &StoredKey) -> Key {
-    Key { partition: key.partition(), sort: key.sort() }
 }

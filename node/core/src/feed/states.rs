@@ -110,7 +110,7 @@ impl StateTasks {
 
 /// Tells the publisher of a key's lane that the key was written, if its table has a feed that is on.
 pub(crate) fn offer_write(table: TableId, key: &Key, token: Token, turn: &mut Turn<'_>) {
-    let known = turn.cluster.consensus.current().and_then(|record| record.table_by_id(table));
+    let known = turn.cluster.table(table);
     let Some(tracking) = known.and_then(|table| table.tracking.as_ref()) else { return };
     if tracking.feed().is_some_and(|feed| feed.phase != Phase::Draining) {
         let (lane, key) = (tracking.lanes.lane_of(token), Some(key.clone()));

@@ -440,14 +440,13 @@ impl WatchedLane {
 
 /// The latest feed of a table that has ended.
 fn ended_feed(table: TableId, turn: &Turn<'_>) -> Option<FeedId> {
-    let tracking = turn.cluster.consensus.current()?.table_by_id(table)?.tracking.as_ref()?;
+    let tracking = turn.cluster.table(table)?.tracking.as_ref()?;
     tracking.feeds.iter().rfind(|feed| feed.phase == Phase::Ended).map(|feed| feed.id)
 }
 
 /// Whether a table has another log than this one now, because its events were discarded.
 fn is_discarded(table: TableId, log: TableId, turn: &Turn<'_>) -> bool {
-    let Ok(record) = turn.cluster.record() else { return false };
-    let tracking = record.table_by_id(table).and_then(|table| table.tracking.as_ref());
+    let tracking = turn.cluster.table(table).and_then(|table| table.tracking.as_ref());
     tracking.is_some_and(|tracking| tracking.log != log)
 }
 

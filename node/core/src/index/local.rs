@@ -186,14 +186,12 @@ impl LocalQuery {
     fn ask_next(&mut self, turn: &mut Turn<'_>) -> bool {
         let QueryParts { id, tally, routing, deadline, range, limit, .. } = &mut self.parts;
         let cluster = turn.cluster;
-        let understands =
-            |node| node == cluster.own() || cluster.liveness.speaks(node, EXTENSION_SINCE);
         let mut free = reading_order(tally, id.number(), turn);
         free.retain(|it| {
             tally.is_unasked(*it)
                 && !tally.is_learner(*it)
                 && cluster.is_reachable(*it)
-                && understands(*it)
+                && cluster.understands(*it, EXTENSION_SINCE)
         });
         let Some(node) = tally.most_helpful(free.into_iter()) else { return false };
         tally.ask(node);

@@ -55,14 +55,13 @@ impl Upkeep {
         let Some(record) = turn.cluster.consensus.current() else { return Vec::new() };
         let Some(layout) = &record.layout else { return Vec::new() };
         let own = turn.own();
-        let is_up = |node: NodeId| node == own || turn.cluster.liveness.is_up(node);
+        let is_up = |node: NodeId| turn.cluster.is_running(node);
         let view = View { record, layout, own, is_up };
         // What this node still has for others would be lost with it.
         let is_clear =
             !leftover_vnodes.has_any && hints.all_queues().is_empty() && !hints.has_unsaved();
         let mut changes = self.changes(&view, is_clear, turn.instant());
-        let is_upgraded =
-            |node| node == own || turn.cluster.liveness.speaks(node, FEW_MEMBERS_SINCE);
+        let is_upgraded = |node| turn.cluster.understands(node, FEW_MEMBERS_SINCE);
         view.keep_members_for_older_nodes(&mut changes, is_upgraded);
         let departure = Change::Depart(own);
         self.is_departing = changes.contains(&departure);

@@ -1,8 +1,10 @@
-//! What several messages between nodes contain: sibling sets with their out-of-line values, and refusals.
+//! What several messages between nodes contain: keys, sibling sets with their out-of-line values, and refusals.
 
 use bytes::Bytes;
+use quoit_protocol::Key;
 use quoit_protocol::frame::BODY_BYTES_MAX;
 use quoit_ring::HybridTime;
+use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 use serde::{Deserialize, Serialize};
 
@@ -65,4 +67,9 @@ pub enum Refusal {
     /// answer counts in the new list of replicas, because it shows that the replica follows the configuration. Since
     /// peer protocol 6.
     Learning,
+}
+
+/// A stored key in the form that clients and messages use: without its token and its table.
+pub(crate) fn client_key(key: &StoredKey) -> Key {
+    Key { partition: key.partition(), sort: key.sort() }
 }

@@ -163,7 +163,7 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if !self.cluster.consensus.members().any(|member| member == from) {
+        if !self.cluster.is_member(from) {
             return;
         }
         self.shard.membership.pings.on_ping(from, now.instant);

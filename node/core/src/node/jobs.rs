@@ -165,7 +165,7 @@ impl NodeCore {
     }
 
     fn begin_task(&mut self, origin: Origin, task: Box<PeerTask>, now: Now, effects: &mut Effects) {
-        let table = self.record().and_then(|record| record.table_by_id(task.head.table));
+        let table = self.cluster.table(task.head.table);
         if table.is_none_or(|table| table.options.policy == ConflictPolicy::Register) {
             return self.begin_change(origin, KeyMessage::Task(task), now, effects);
         }
@@ -237,7 +237,7 @@ impl NodeCore {
 
     /// The node that publishes a lane, as this node sees the cluster. Only the shard with the lane's state knows it.
     pub(super) fn publisher_of(&self, lane: LaneId, now: Now) -> Option<NodeId> {
-        let log = self.record()?.table_by_id(lane.table)?.tracking.as_ref()?.log;
+        let log = self.cluster.table(lane.table)?.tracking.as_ref()?.log;
         let (routing, key) = self.routing_of(log, &lane.state_key()).ok()?;
         if !self.cluster.has(routing.vnode) {
             return None;

@@ -209,8 +209,7 @@ impl NodeCore {
             Staged::Remove(node) => Some(*node),
             Staged::Join(_) | Staged::Leave(_) | Staged::Set { .. } => None,
         });
-        let is_up =
-            |node: &NodeId| *node == self.cluster.config.node || self.cluster.liveness.is_up(*node);
+        let is_up = |node: &NodeId| self.cluster.is_running(*node);
         let node = removed.find(is_up)?;
         Some(format!(
             "{node} answers, so it can leave by itself: use quoit leave {node}, or stop it first if it must not come \

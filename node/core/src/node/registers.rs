@@ -239,7 +239,7 @@ impl NodeCore {
             *node == own || liveness.is_connected(*node) && liveness.speaks(*node, LAYOUT_SINCE)
         });
         let is_any_reachable = !nodes.is_empty();
-        nodes.retain(|node| *node == own || liveness.speaks(*node, version));
+        nodes.retain(|node| self.cluster.understands(*node, version));
         if is_any_reachable && nodes.is_empty() {
             let reason = "the key's nodes run an older version, whose changes know no such expiry: upgrade \
                           them first";
@@ -297,7 +297,7 @@ impl NodeCore {
 
     /// Whether a table has the policy `register`.
     pub(super) fn is_register(&self, table: TableId) -> bool {
-        let table = self.record().and_then(|record| record.table_by_id(table));
+        let table = self.cluster.table(table);
         table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
     }
 

@@ -33,27 +33,13 @@ impl NodeCore {
             // No answer is needed: the operation or peer that asked gives up at its own deadline. Only an exchange or a
             // transfer must be told, because it waits for each of its steps.
             self.observer.counters.too_late += 1;
-            if let Tag::Settling(_) = tag {
-                unreachable!("requests of settled time have no deadline");
-            }
-            let mut turn = turn!(self, now, effects);
             match tag {
-                Tag::Exchange(number) => self.shard.anti_entropy.on_storage(
-                    number,
-                    answer,
-                    &mut turn,
-                    &mut self.shard.pacing,
-                ),
-                Tag::Transfer(number) => self.shard.membership.on_storage(
-                    number,
-                    answer,
-                    &mut turn,
-                    &mut self.shard.pacing,
-                ),
-                Tag::Sweep(number) => self.on_sweep_storage(number, answer, now, effects),
-                _ => {}
+                Tag::Exchange(_) | Tag::Transfer(_) | Tag::Sweep(_) => {}
+                Tag::Settling(_) => unreachable!("requests of settled time have no deadline"),
+                Tag::Operation(_) | Tag::Peer { .. } | Tag::PeerExchange { .. } | Tag::Core(_) => {
+                    return;
+                }
             }
-            return;
         }
         match tag {
             Tag::Operation(request) => self.on_operation_storage(request, answer, now, effects),
@@ -286,7 +272,7 @@ impl NodeCore {
             (CoreTask::Scrub, _) => self.shard.scrub.on_failed(now.instant),
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {
                 let mut turn = turn!(self, now, effects);
-                self.shard.scrub.on_checked(&read.found, &mut turn);
+                self.shard.scrub.damaged.on_checked(&read.found, &mut turn);
             }
             (CoreTask::Recount, answer) => {
                 self.shard.scrub.on_recount_ended(now.instant);

@@ -43,7 +43,6 @@ pub(crate) mod transfer;
 
 use std::collections::BTreeMap;
 
-use quoit_protocol::Key;
 use quoit_protocol::status::ExchangeStatus;
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
 use quoit_storage::layout::StoredKey;
@@ -57,6 +56,7 @@ pub(crate) use self::schedule::Wanted;
 use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, Tag};
 use crate::messages::operation::Routing;
+use crate::messages::parts::client_key;
 use crate::messages::peer::{PeerMessage, Pushed, Reconciled};
 use crate::random::Random;
 use crate::shard::pacing::Pacing;
@@ -513,11 +513,7 @@ pub(crate) fn request_rebuild(key: StoredKey, node: NodeId, turn: &mut Turn<'_>)
     let Some(record) = turn.cluster.consensus.current() else { return };
     let Some(table) = record.table_by_id(key.table()) else { return };
     let routing = Routing::new(record, table, record.vnodes.vnode_of(key.token()));
-    turn.outbox.request_rebuild(
-        routing,
-        Key { partition: key.partition(), sort: key.sort() },
-        node,
-    );
+    turn.outbox.request_rebuild(routing, client_key(&key), node);
 }
 
 /// Asks the storage worker for a step of an exchange.

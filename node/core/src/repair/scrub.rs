@@ -25,7 +25,7 @@ use quoit_protocol::status::ScrubStatus;
 use quoit_ring::{ClusterRecord, Placement, ShardId, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::{StoredKey, token_of};
-use quoit_storage::store::{Change, Found, Mutation, ReadErrors, ScrubStep, Scrubbed};
+use quoit_storage::store::{Change, Mutation, ReadErrors, ScrubStep, Scrubbed};
 use quoit_storage::version::Dot;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -435,11 +435,6 @@ impl Scrub {
         let mut vnodes: Vec<VnodeIndex> = leaves.map(vnode_of).collect();
         vnodes.dedup();
         vnodes
-    }
-
-    /// A damaged key was read again.
-    pub(crate) fn on_checked(&mut self, found: &Found, turn: &mut Turn<'_>) {
-        self.damaged.on_checked(found, turn);
     }
 
     /// A step has failed.

@@ -1,7 +1,6 @@
 //! Lists the keys of a replica for a sweep, and judges their states. This runs on a storage thread, so values stay at their replica.
 
 use bytes::Bytes;
-use quoit_protocol::Key;
 use quoit_protocol::index::IndexedValue;
 use quoit_ring::tracking::{SweepKind, TRACKED_VALUE_BYTES_MAX};
 use quoit_ring::{RingKey, Table, TableId, VnodeCount};
@@ -11,6 +10,7 @@ use quoit_storage::layout::vnode_range;
 use quoit_storage::store::{Found, PageRange, PageRow, Reader};
 use quoit_storage::version::{Content, Version};
 
+use crate::messages::parts::client_key;
 use crate::messages::sweeps::{KeyList, KeyRange, ListedKey};
 
 /// Maximum number of keys in a list. The sweeper lists no further keys before the events of these are trimmed.
@@ -127,7 +127,7 @@ impl KeySearch {
             omitted_from.extend(indexes.map(|index| index.id));
             return false;
         }
-        let key = Key { partition: row.key.partition(), sort: row.key.sort() };
+        let key = client_key(&row.key);
         let value = IndexedValue::new(&key, bytes, self.table.schema.is_some(), self.ring_key);
         let rows = version.extension.as_ref().map_or(&[][..], |extension| &extension.rows);
         let mut lacks = false;

@@ -17,6 +17,7 @@ use quoit_storage::version::{DecisionKey, Dot, Try};
 use super::Ticket;
 use crate::messages::decision::{Decision, key_of};
 use crate::messages::operation::{Job, Progress};
+use crate::messages::parts::client_key;
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone, WireDot};
 use crate::messages::transactions::TransactionTask;
 use crate::time::Instant;
@@ -120,7 +121,7 @@ impl Endings {
 
     /// Removes the intent of another call from one key. [`OwnMessage::Resolved`] follows.
     pub(crate) fn resolve(&mut self, at: StoredKey, owner: Try, turn: &mut Turn<'_>) {
-        let key = (at.table(), Key { partition: at.partition(), sort: at.sort() });
+        let key = (at.table(), client_key(&at));
         let cause = Cause::Intent(at, owner.id);
         if self.causes.insert(cause.clone()) {
             turn.observer.counters.resolved_intents += 1;

@@ -106,9 +106,7 @@ pub(crate) fn expires(expiry: ValueExpiry, turn: &Turn<'_>) -> Option<HybridTime
 
 /// Whether a node can decode this write if it is forwarded.
 pub(crate) fn understands_expiry(node: NodeId, write: &Write, cluster: &Cluster) -> bool {
-    write.expiry == Expiry::TableDefault
-        || node == cluster.own()
-        || cluster.liveness.speaks(node, EXPIRY_SINCE)
+    write.expiry == Expiry::TableDefault || cluster.understands(node, EXPIRY_SINCE)
 }
 
 /// The failure that replaces an answer with values that can expire, while this node's clock is wrong. Leaving

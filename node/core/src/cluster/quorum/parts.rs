@@ -89,13 +89,8 @@ impl Tally {
     }
 
     /// Whether the answer of a fallback that stands in for a primary is in one of the given states.
-    fn has_fallback_in(&self, primary: NodeId, answers: &[Answer]) -> bool {
-        self.fallbacks_of(primary).any(|fallback| {
-            let mut replicas = self.replicas.iter();
-            replicas.any(|(preference, answer)| {
-                preference.node() == fallback && answers.contains(answer)
-            })
-        })
+    pub(super) fn has_fallback_in(&self, primary: NodeId, answers: &[Answer]) -> bool {
+        self.fallbacks_of(primary).any(|fallback| self.has_answer_in(fallback, answers))
     }
 
     /// Number of fallbacks that stand in for nobody, and whose answers are in one of the given states.

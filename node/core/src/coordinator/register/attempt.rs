@@ -103,7 +103,7 @@ impl RegisterOperation {
 
     /// The key's table. A new version of the record ends the attempt, so this is the table under which the attempt began.
     pub(super) fn table<'a>(&self, turn: &Turn<'a>) -> Option<&'a Table> {
-        turn.cluster.consensus.current()?.table_by_id(self.routing.table)
+        turn.cluster.table(self.routing.table)
     }
 
     /// Whether plain writes ask for promises too, in order to continue the list of changes.

@@ -42,8 +42,6 @@ impl ScanParts {
     }
 
     fn is_understood_by(&self, node: NodeId, cluster: &Cluster) -> bool {
-        self.direction == Direction::Ascending
-            || node == cluster.own()
-            || cluster.liveness.speaks(node, DESCENDING_SINCE)
+        self.direction == Direction::Ascending || cluster.understands(node, DESCENDING_SINCE)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_protocol::{Got, Key, KeyPage};
+use quoit_protocol::{Got, KeyPage};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableSchema};
 use quoit_storage::codec;
 use quoit_storage::engine::Direction;
@@ -13,6 +13,7 @@ use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, Version};
 use super::super::floors::Floors;
 use super::super::portion;
 use super::super::{SET_BYTES_MAX, encode_to_send};
+use crate::messages::parts::client_key;
 use crate::messages::peer::{WireRow, WireSet, out_of_line_values};
 use crate::turn::expiry::rules;
 
@@ -187,15 +188,14 @@ pub(super) fn key_page(
     at: HybridTime,
     doubting: Option<&TableSchema>,
 ) -> KeyPage {
-    let key_of = |key: &StoredKey| Key { partition: key.partition(), sort: key.sort() };
     let live = rows.iter().filter(|(row, _)| {
         row.set.is_live(at) || doubting.is_some_and(|it| row.has_outdated_expiry(it))
     });
     let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
     KeyPage {
         time: HybridTime::ZERO,
-        keys: live.map(|(row, _)| key_of(&row.key)).collect(),
-        after: after.as_ref().map(key_of),
+        keys: live.map(|(row, _)| client_key(&row.key)).collect(),
+        after: after.as_ref().map(client_key),
     }
 }
 

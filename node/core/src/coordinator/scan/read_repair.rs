@@ -11,6 +11,7 @@ use super::{ScanOperation, WRITE_BACK_SLOT};
 use crate::coordinator::floors::under_floor;
 use crate::coordinator::is_of_other_record;
 use crate::messages::operation::Progress;
+use crate::messages::parts::client_key;
 use crate::messages::peer::{PeerMerge, Refusal, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
@@ -26,8 +27,7 @@ impl ScanOperation {
     }
 
     pub(super) fn key_of(&self, row: usize) -> Key {
-        let key = &self.merged[row].key;
-        Key { partition: key.partition(), sort: key.sort() }
+        client_key(&self.merged[row].key)
     }
 
     /// Writes a row back to a replica. `has` is what the replica holds of it; if that is unknown, all out-of-line
@@ -57,7 +57,7 @@ impl ScanOperation {
         let (set, floor) = under_floor(node, held.encoded.clone(), self.floor, turn.cluster);
         let merge = PeerMerge {
             head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
-            key: Key { partition: held.key.partition(), sort: held.key.sort() },
+            key: client_key(&held.key),
             set,
             rebuild: false,
             values: wire_values(held.values.iter().filter(|value| lacks(value)).cloned()),

@@ -40,8 +40,7 @@ impl Search {
         let table = record.table_by_id(parts.index.unwrap_or(head.table))?;
         let routing_of = |vnode| Routing::new(record, table, VnodeIndex(vnode));
         let can_ask = |node: NodeId| {
-            cluster.is_reachable(node)
-                && (node == cluster.own() || cluster.liveness.speaks(node, EMPTY_VNODES_SINCE))
+            cluster.is_reachable(node) && cluster.understands(node, EMPTY_VNODES_SINCE)
         };
         let (mut asked, mut patience_ms) = (BTreeSet::new(), 0);
         let tally_of = |vnode| {

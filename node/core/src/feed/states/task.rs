@@ -311,5 +311,5 @@ fn is_responsive(node: NodeId, turn: &Turn<'_>) -> bool {
 }
 
 fn feed_of<'a>(table: TableId, turn: &Turn<'a>) -> Option<&'a Feed> {
-    turn.cluster.consensus.current()?.table_by_id(table)?.feed()
+    turn.cluster.table(table)?.feed()
 }

@@ -11,6 +11,7 @@ use quoit_ring::tracking::SweepKind;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Table, TableId};
 use quoit_storage::layout::StoredKey;
 
+use crate::messages::parts::client_key;
 use crate::messages::sweeps::{KeyList, ListedKey};
 use crate::messages::tasks::{KeyTask, WireDot};
 
@@ -75,9 +76,7 @@ impl Comparison {
                 record.replica_count(record.vnodes.vnode_of(key.token()), table.placement());
             let differs = holders < replicas || latest.ballot.is_none();
             let task = task_for(&latest, differs, kind, table.options.policy);
-            tasks.extend(
-                task.map(|task| (Key { partition: key.partition(), sort: key.sort() }, task)),
-            );
+            tasks.extend(task.map(|task| (client_key(&key), task)));
             omitted.extend(latest.omitted_from);
         }
         (Compared { until: self.until, omitted }, tasks)

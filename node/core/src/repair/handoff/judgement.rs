@@ -76,7 +76,7 @@ pub(super) fn next_relay(hint: &Hint, done: &[NodeId], cluster: &Cluster) -> Rel
     if quorum.is_met(living.clone().filter(|owner| done.contains(owner))) {
         return Relay::Enough;
     }
-    let is_up = |owner: &NodeId| *owner == cluster.own() || cluster.liveness.is_up(*owner);
+    let is_up = |owner: &NodeId| cluster.is_running(*owner);
     match living.filter(|owner| !done.contains(owner)).find(is_up) {
         Some(to) => Relay::Next { placement, to },
         None => Relay::Waits,

@@ -63,7 +63,7 @@ impl DamagedKeys {
     }
 
     /// A damaged key was read again. If it is still damaged, another rebuild begins.
-    pub(super) fn on_checked(&mut self, found: &Found, turn: &mut Turn<'_>) {
+    pub(crate) fn on_checked(&mut self, found: &Found, turn: &mut Turn<'_>) {
         let Some(key) = self.checking.take() else { return };
         self.check_at = Some(turn.instant());
         if let Found::Set(_) = found {

@@ -49,7 +49,7 @@ pub(crate) fn is_catching_up(turn: &Turn<'_>) -> bool {
 
 /// The schema of a table, if the stored expiries of its items are in doubt.
 pub(crate) fn doubting_schema(table: TableId, cluster: &Cluster) -> Option<&TableSchema> {
-    let schema = cluster.consensus.current()?.table_by_id(table)?.schema.as_deref();
+    let schema = cluster.table(table)?.schema.as_deref();
     schema.filter(|schema| schema.doubts_expiries_after().is_some())
 }
 

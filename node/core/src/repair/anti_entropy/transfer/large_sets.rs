@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quoit_protocol::Key;
 use quoit_ring::HybridTime;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
@@ -15,6 +14,7 @@ use quoit_storage::store::{MutationOutcome, Row};
 
 use super::{Purpose, Transfer, TransferId, Transfers};
 use crate::event::{StorageAnswer, StorageRequest};
+use crate::messages::parts::client_key;
 use crate::messages::peer::{
     MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, ReadAnswer, Refusal, WireValue,
     wire_values,
@@ -113,7 +113,7 @@ impl Transfers {
         let Some(transfer) = self.running.get(&id) else { return };
         let message = PeerRead {
             head: transfer.replica_head(id, key, turn),
-            key: Key { partition: key.partition(), sort: key.sort() },
+            key: client_key(key),
             with_values: true,
             takes_floor: true,
             after,
@@ -243,7 +243,7 @@ impl Transfers {
     fn send_set(&mut self, id: TransferId, row: Row, turn: &mut Turn<'_>, pacing: &mut Pacing) {
         let Some(transfer) = self.running.get_mut(&id) else { return };
         let head = transfer.replica_head(id, &row.key, turn);
-        let key = Key { partition: row.key.partition(), sort: row.key.sort() };
+        let key = client_key(&row.key);
         let message = |set, values| PeerMerge {
             head,
             key: key.clone(),
