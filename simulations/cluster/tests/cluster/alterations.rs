@@ -1,24 +1,19 @@
 //! Changes of the default levels and the time to live of tables.
 
-use quoit_protocol::{ChangeTables, ClientResponse, FailureCode, TableChange};
+use quoit_protocol::{ClientResponse, FailureCode, TableChange};
 use quoit_ring::{ConflictPolicy, DefaultTtl, Level, TableAlteration, TableOptions};
 
 use crate::transactions::Bank;
 use crate::world::{World, named, node, options, put};
 
-fn change(world: &mut World, change: TableChange) -> ClientResponse {
-    let request = world.send(node(2), ChangeTables { change, deadline_ms: 10_000 });
-    world.wait(request)
-}
-
 fn alter(world: &mut World, name: &str, alteration: TableAlteration) -> ClientResponse {
-    change(world, TableChange::Alter { name: name.to_owned(), alteration })
+    world.try_change_tables(node(2), TableChange::Alter { name: name.to_owned(), alteration })
 }
 
 /// Creates the table "t" unless it exists. Returns its options, or the reason for a refusal.
 fn create(world: &mut World, options: &TableOptions) -> Result<TableOptions, FailureCode> {
     let create = TableChange::Create { name: "t".to_owned(), options: options.clone() };
-    match change(world, create) {
+    match world.try_change_tables(node(2), create) {
         ClientResponse::Record(answer) => {
             let record = answer.record.expect("the node follows one");
             Ok(record.table("t").expect("it is there").options.clone())
@@ -129,8 +124,7 @@ fn a_program_that_creates_its_table_at_each_start_still_works_after_an_alteratio
     );
     assert_eq!(world.core(node(2)).epoch(), epoch, "no new record was made");
 
-    let dropped = change(&mut world, TableChange::Drop { name: "t".to_owned() });
-    assert!(matches!(dropped, ClientResponse::Record(_)), "{dropped:?}");
+    world.change_tables(node(2), TableChange::Drop { name: "t".to_owned() });
     assert_eq!(create(&mut world, &first), Ok(first.clone()));
     assert_eq!(
         create(&mut world, &brief),

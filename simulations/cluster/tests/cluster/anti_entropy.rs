@@ -11,19 +11,10 @@ use quoit_ring::{
 };
 use quoit_storage::layout::vnode_range;
 
-use crate::world::{Put, World, delete, named, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
+use crate::world::{POLICIES, Put, World, delete, named, node, options, put, repair_often};
 
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::with(seed, 3, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::with(seed, 3, repair_often).and_table(options(policy))
 }
 
 fn quorum(key: &'static str, value: &str) -> Put {
@@ -106,8 +97,7 @@ fn exchanges_transfer_out_of_line_values_with_their_sets() {
     world.recover_all();
     expect_equal(&mut world, table, &keys);
     for key in &keys {
-        let request = world.send_get(node(3), table, key, Level::One);
-        let got = world.got(request).expect("it has all");
+        let got = world.get_at(node(3), table, key, Level::One).expect("it has all");
         assert_eq!(got.siblings[0].value.len(), 300_000);
     }
     world.end();
@@ -192,10 +182,8 @@ fn an_exchange_of_nearly_equal_replicas_sends_few_bytes() {
     fn seldom(config: &mut CoreConfig) {
         config.repair_interval_ms = if config.node == NodeId(1) { 20_000 } else { 0 };
     }
-    let mut world = World::sized(5, 2, 1_024, seldom);
-    world.form();
     let two = TableOptions { replication: 2, ..options(ConflictPolicy::Latest) };
-    let table = world.table("t", two);
+    let (mut world, table) = World::sized(5, 2, 1_024, seldom).and_table(two);
     world.seen = Some(Vec::new());
     let bytes = bytes_of_one_exchange(&mut world);
     eprintln!("{bytes} bytes of equal replicas");
@@ -225,27 +213,16 @@ fn an_exchange_of_nearly_equal_replicas_sends_few_bytes() {
 
 /// Sends a peer's message to node 1. Returns the answers, and the reasons for which connections were closed.
 fn ask(world: &mut World, message: impl Into<PeerMessage>) -> (Vec<PeerMessage>, Vec<String>) {
-    world.seen = Some(Vec::new());
     world.disconnected.clear();
-    world.pass_event(node(1), Event::Peer { from: node(2), request: 99, message: message.into() });
-    world.run_ms(100);
-    let seen = world.seen.take().unwrap_or_default();
-    let answers = seen.into_iter().filter_map(|(who, effect)| match effect {
-        Effect::ToPeer { to, request: 99, message } if (who, to) == (node(1), node(2)) => {
-            Some(message)
-        }
-        _ => None,
-    });
+    let answers = world.answers_to_peer(node(1), message, 100);
     let closed = std::mem::take(&mut world.disconnected);
-    (answers.collect(), closed.into_iter().map(|(.., reason)| reason).collect())
+    (answers, closed.into_iter().map(|(.., reason)| reason).collect())
 }
 
 #[test]
 fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection() {
     fn never(_: &mut CoreConfig) {}
-    let mut world = World::with(6, 5, never);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) = World::with(6, 5, never).and_table(options(ConflictPolicy::Latest));
     let record = world.record(node(1)).clone();
     let head = RepairHead {
         epoch: record.epoch,
@@ -358,8 +335,7 @@ fn frequent_requests_for_one_virtual_node_do_not_postpone_the_regular_exchanges(
     let ask_all = |world: &mut World| {
         for id in world.ids() {
             let vnode = Some(VnodeIndex(0));
-            let request = world.send(id, AskRepair { table: Some(table), vnode, run: true });
-            world.wait(request);
+            world.ask(id, AskRepair { table: Some(table), vnode, run: true });
         }
     };
     ask_all(&mut world);
@@ -375,9 +351,7 @@ fn frequent_requests_for_one_virtual_node_do_not_postpone_the_regular_exchanges(
 #[test]
 fn requested_exchanges_start_at_once_and_status_reports_their_end() {
     // Regular exchanges are switched off.
-    let mut world = World::new(9, 3);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) = World::with_table(9, 3, options(ConflictPolicy::Latest));
     world.isolate(node(3));
     let keys: Vec<_> = (0..40).map(named).collect();
     keys.iter().for_each(|key| {
@@ -387,8 +361,8 @@ fn requested_exchanges_start_at_once_and_status_reports_their_end() {
     world.run_ms(3_000);
     assert!(!are_equal(&mut world, table, &keys));
     let repair = |world: &mut World, run| {
-        let request = world.send(node(3), AskRepair { table: Some(table), vnode: None, run });
-        match world.wait(request) {
+        let request = AskRepair { table: Some(table), vnode: None, run };
+        match world.ask(node(3), request) {
             ClientResponse::Status(status) => status.repair.expect("it was asked for"),
             other => panic!("{other:?}"),
         }

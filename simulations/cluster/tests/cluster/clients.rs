@@ -13,10 +13,7 @@ fn hello(version_min: u16, version_max: u16, cluster: Option<ClusterId>) -> Hell
 fn a_client_of_another_protocol_or_cluster_is_refused_with_the_reason() {
     let (mut world, _) = World::with_table(1, 3, options(ConflictPolicy::Latest));
     let (oldest, own, next) = (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION, PROTOCOL_VERSION + 1);
-    let mut ask = |hello| {
-        let request = world.send(node(1), hello);
-        world.wait(request)
-    };
+    let mut ask = |hello| world.ask(node(1), hello);
     for (version_min, version_max, agreed) in
         [(own, next, own), (oldest, own, own), (oldest, oldest, oldest), (0, oldest, oldest)]
     {

@@ -28,9 +28,8 @@ fn without_a_durable_lease_no_write_is_coordinated() {
 #[test]
 fn a_lease_that_cannot_be_saved_is_tried_again_after_a_pause() {
     let (mut world, table) = World::with_table(2, 3, options(ConflictPolicy::Latest));
-    let disk = world.machine(node(1)).stores[0].disk.clone();
     let big = "x".repeat(300_000);
-    disk.limit(Some(disk.used_bytes()));
+    world.fill_disk(node(1));
     let _ = world.put(node(1), table, put("k", &big));
     world.seen = Some(Vec::new());
     world.run_ms(20_000);
@@ -46,7 +45,7 @@ fn a_lease_that_cannot_be_saved_is_tried_again_after_a_pause() {
     });
     let asked = asked.count();
     assert!(asked < 60, "{asked} times in 20 s");
-    disk.limit(None);
+    world.free_disk(node(1));
     world.run_ms(2_000);
     world.put(node(1), table, put("k", "v")).expect("there is space again");
     world.end();
@@ -68,8 +67,7 @@ fn hybrid_time_never_goes_back_after_a_restart() {
         let dot = stored.greatest_dot().expect("just written");
         assert!(dot.time > last, "round {round}");
         last = dot.time;
-        world.crash(node(1), true);
-        world.start(node(1));
+        world.restart(node(1), true);
     }
 }
 
@@ -78,8 +76,7 @@ fn each_start_creates_its_dots_with_a_new_actor() {
     let (mut world, table) = World::with_table(4, 3, options(ConflictPolicy::Siblings));
     for _ in 0..4 {
         world.put(node(1), table, put("k", "v")).expect("a quorum is up");
-        world.crash(node(1), true);
-        world.start(node(1));
+        world.restart(node(1), true);
         world.run_ms(100);
     }
     let stored = world.stored(node(1), table, "k").expect("readable");
@@ -120,15 +117,13 @@ fn a_clock_that_jumps_ahead_for_a_while_has_no_lasting_effect() {
     for _ in 0..20 {
         let Write { mut head, key, .. } = world.write(node(1), table, put("k", "v"));
         head.time = HybridTime::at(WallTime(1_700_000_000_000 + 7_200_000));
-        let request = world.send(node(1), Get { head, key, at_least: Seen::default() });
-        world.wait(request);
+        world.ask(node(1), Get { head, key, at_least: Seen::default() });
         world.run_ms(1_000);
     }
     for is_restarted in [false, true] {
         world.skew(node(1), 0);
         if is_restarted {
-            world.crash(node(1), false);
-            world.start(node(1));
+            world.restart(node(1), false);
         }
         world.run_ms(3_000);
         world.put(node(1), table, put("k", "v")).expect("its clock is right again");
@@ -179,8 +174,7 @@ fn one_wrong_clock_does_not_move_the_hybrid_time_of_other_nodes() {
     let day = Put { ttl_ms: Some(86_400_000), ..put("k", "v") };
     world.put(node(2), table, day).expect("a quorum is up");
     world.skew(node(1), 400 * 86_400_000);
-    world.crash(node(1), false);
-    world.start(node(1));
+    world.restart(node(1), false);
     world.run_ms(3_000);
     for id in [node(2), node(3)] {
         assert_eq!(world.read(id, table, "k"), ["v"]);
@@ -256,8 +250,7 @@ fn many_restarts_move_hybrid_time_ahead_by_one_lease_at_most() {
     };
     let first = time_of_write(&mut world);
     for _ in 0..10 {
-        world.crash(node(1), true);
-        world.start(node(1));
+        world.restart(node(1), true);
         world.run_ms(500);
     }
     let last = time_of_write(&mut world);

@@ -14,17 +14,7 @@ pub fn often(config: &mut CoreConfig) {
 }
 
 fn world(seed: u64, vnodes: u32, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::placed(seed, &WEST_AND_EAST, vnodes, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
-}
-
-/// A node changes the members.
-pub fn change(world: &mut World, at: u64, change: MembersChange) {
-    let request = world.send(node(at), ChangeMembers { change, deadline_ms: 10_000 });
-    let answer = world.wait(request);
-    assert!(matches!(answer, ClientResponse::Members(_)), "{answer:?}");
+    World::placed(seed, &WEST_AND_EAST, vnodes, often).and_table(options(policy))
 }
 
 /// Asks each of these nodes for the members.
@@ -67,12 +57,12 @@ pub fn recover_without(world: &mut World, lost: &[u64], left: &[u64]) {
 /// Stages these changes, and starts their plan.
 pub fn begin(world: &mut World, at: u64, staged: Vec<Staged>) {
     if !staged.is_empty() {
-        change(world, at, MembersChange::Stage(staged));
+        world.change_members(node(at), MembersChange::Stage(staged));
     }
     let record = world.record(node(at));
     let staged = record.layout.as_ref().map_or(&[][..], |layout| layout.staged.as_slice());
     let planned = plan(record, staged).expect("possible changes");
-    change(world, at, MembersChange::Apply(planned));
+    world.change_members(node(at), MembersChange::Apply(planned));
 }
 
 pub fn is_changing(world: &World, at: u64) -> bool {
@@ -97,8 +87,7 @@ pub fn at_level(name: &'static str, level: Level) -> Put {
 }
 
 pub fn read(world: &mut World, at: u64, table: TableId, name: &str, level: Level) -> Vec<String> {
-    let request = world.send_get(node(at), table, name, level);
-    values(&world.got(request).expect("enough replicas are up"))
+    values(&world.get_at(node(at), table, name, level).expect("enough replicas are up"))
 }
 
 /// Writes this number of keys through a node while all replicas are up. [`check_keys`] expects their value.
@@ -168,7 +157,7 @@ fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
     world.run_until("some virtual nodes have no owner in the east", |world| {
         world.record(node(1)).owners.iter().any(|row| row.len() == 3)
     });
-    change(&mut world, 1, MembersChange::Cancel);
+    world.change_members(node(1), MembersChange::Cancel);
     let lengths: Vec<usize> = world.record(node(1)).owners.iter().map(Vec::len).collect();
     assert!(lengths.iter().all(|length| [3, 6].contains(length)), "whole datacenters: {lengths:?}");
     assert!(lengths.contains(&3) && lengths.contains(&6), "the plan was cancelled half way");

@@ -1,8 +1,8 @@
 //! Repairs while members join and leave: the cluster record has a new version very often, and each version may change
 //! the owners of some virtual nodes.
 
+use quoit_core::Event;
 use quoit_core::peer::{AskPromise, Decided, PeerMessage, Settle};
-use quoit_core::{CoreConfig, Event};
 use quoit_ring::layout::Layout;
 use quoit_ring::{
     ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, Level, NodeId, TableId,
@@ -10,17 +10,15 @@ use quoit_ring::{
 };
 use quoit_storage::version::SiblingSet;
 
-use crate::world::{Put, World, delete, node, options, put};
+use crate::world::{
+    Put, World, delete, keep_hints, node, options, put, repair_often, repair_seldom,
+};
 
 const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
-fn running(world: &World) -> Vec<NodeId> {
-    world.ids().into_iter().filter(|id| world.is_running(*id)).collect()
-}
-
 /// Lets all running nodes follow a new version of the cluster record, as if it had been decided.
 fn follow(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
-    let running = running(world);
+    let running = world.running_ids();
     let records = running.iter().map(|id| world.record(*id));
     let mut record = records.max_by_key(|record| record.epoch).expect("one runs").clone();
     record.epoch.0 += 1;
@@ -28,8 +26,7 @@ fn follow(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
     change(&mut record);
     for id in &running {
         let from = if *id == node(1) { node(2) } else { node(1) };
-        let message = Box::new(Decided { record: record.clone() }).into();
-        world.pass_event(*id, Event::Peer { from, request: 0, message });
+        world.tell(from, *id, Box::new(Decided { record: record.clone() }));
     }
     world.run_until("all follow the new version", |world| {
         running.iter().all(|id| world.core(*id).epoch() >= record.epoch)
@@ -37,22 +34,17 @@ fn follow(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
 }
 
 fn vnode_of(world: &World, name: &str) -> usize {
-    let record = world.record(node(1));
-    record.vnodes.vnode_of(record.token(name.as_bytes())).0 as usize
+    world.vnode_of(name).0 as usize
 }
 
 fn failed_exchanges(world: &World) -> u64 {
-    running(world).iter().map(|id| world.core(*id).counters().failed_exchanges).sum()
+    world.running_ids().iter().map(|id| world.core(*id).counters().failed_exchanges).sum()
 }
 
 #[test]
 fn exchanges_continue_although_the_two_nodes_never_follow_the_same_version() {
-    fn often(config: &mut CoreConfig) {
-        config.repair_interval_ms = 2_000;
-    }
-    let mut world = World::with(1, 3, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::with(1, 3, repair_often).and_table(options(ConflictPolicy::Latest));
     follow(&mut world, |_| {});
     world.run_ms(3_000);
     world.isolate(node(3));
@@ -96,12 +88,8 @@ fn write_and_delete(world: &mut World, table: TableId, name: &'static str) {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_virtual_node_is_settled_while_the_owners_of_others_change() {
-    fn seldom(config: &mut CoreConfig) {
-        config.repair_interval_ms = 20_000;
-    }
-    let mut world = World::with(2, 3, seldom);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Siblings));
+    let (mut world, table) =
+        World::with(2, 3, repair_seldom).and_table(options(ConflictPolicy::Siblings));
     write_and_delete(&mut world, table, "k");
     let settled = vnode_of(&world, "k");
     // A round takes longer than the time between two versions.
@@ -118,9 +106,7 @@ fn a_virtual_node_is_settled_while_the_owners_of_others_change() {
 
 #[test]
 fn a_report_of_settled_time_holds_only_for_the_owners_that_it_was_made_for() {
-    let mut world = World::new(5, 3);
-    world.form();
-    world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, _) = World::with_table(5, 3, options(ConflictPolicy::Latest));
     follow(&mut world, |_| {});
     world.run_ms(2_000);
     let record = world.record(node(1)).clone();
@@ -145,29 +131,23 @@ fn a_report_of_settled_time_holds_only_for_the_owners_that_it_was_made_for() {
     assert_eq!(world.disconnected, []);
 }
 
-fn hints(config: &mut CoreConfig) {
-    config.hint_bytes_max = 1 << 20;
-}
-
 /// A sloppy table in a cluster of five nodes. The last primary of the key `k` is down, and a fallback has taken a write
 /// in its place. Returns the primaries and the fallback.
 fn with_stand_in(seed: u64, replication: u8) -> (World, TableId, Vec<NodeId>, NodeId) {
-    let mut world = World::with(seed, 5, hints);
-    world.form();
     let sloppy = TableOptions { replication, sloppy: true, ..options(ConflictPolicy::Siblings) };
-    let table = world.table("t", sloppy);
+    let (mut world, table) = World::with(seed, 5, keep_hints).and_table(sloppy);
     let primaries = world.primaries(table, "k");
     world.crash(*primaries.last().expect("some"), false);
     let all = Put { level: Some(Level::All), ..put("k", "v") };
     world.put(primaries[0], table, all).expect("a fallback takes the write");
     let is_holder = |id: &NodeId| world.core(*id).hints_waiting() > 0;
-    let holder = running(&world).into_iter().find(is_holder).expect("it holds the write");
+    let holder = world.running_ids().into_iter().find(is_holder).expect("it holds the write");
     (world, table, primaries, holder)
 }
 
 fn run_until_nothing_is_held(world: &mut World) {
     world.run_until("nothing is held for others", |world| {
-        running(world).iter().all(|id| world.core(*id).hints_waiting() == 0)
+        world.running_ids().iter().all(|id| world.core(*id).hints_waiting() == 0)
     });
 }
 
@@ -216,10 +196,8 @@ fn a_member_that_is_to_leave_keeps_nothing_for_members_that_are_down() {
 
 #[test]
 fn writes_held_for_the_seats_of_a_dead_member_do_not_delay_those_for_moved_seats() {
-    let mut world = World::with(5, 3, hints);
-    world.form();
     let sloppy = TableOptions { replication: 2, sloppy: true, ..options(ConflictPolicy::Siblings) };
-    let table = world.table("t", sloppy);
+    let (mut world, table) = World::with(5, 3, keep_hints).and_table(sloppy);
     // n1 and n3 are the primaries of all keys, so n2 is the only fallback.
     follow(&mut world, |record| {
         record.owners.iter_mut().for_each(|row| *row = vec![0, 2, 1]);

@@ -3,25 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use quoit_core::CoreConfig;
-use quoit_protocol::{AcceptLoss, AskStatus, ClientResponse, FailureCode, status::NodeStatus};
+use quoit_protocol::FailureCode;
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
 
 use crate::record::{Decided, create, drop_table};
-use crate::world::{Put, World, node, options, put, values};
+use crate::world::{POLICIES, Put, World, node, options, put, repair_often, values};
 
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
-
 fn world(seed: u64, nodes: u64, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::with(seed, nodes, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::with(seed, nodes, repair_often).and_table(options(policy))
 }
 
 /// Writes all keys at a node.
@@ -37,12 +28,6 @@ fn incarnations(world: &World) -> BTreeMap<NodeId, Option<u64>> {
 
 fn is_filled(world: &World, id: NodeId) -> bool {
     world.core(id).incarnation().is_some() && world.core(id).recovering().1 == 0
-}
-
-fn status(world: &mut World, id: NodeId) -> NodeStatus {
-    let request = world.send(id, AskStatus {});
-    let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
-    *status
 }
 
 #[test]
@@ -87,9 +72,7 @@ fn crashes_and_power_failures_do_not_look_like_a_loss() {
 fn a_wiped_node_counts_for_no_request_until_it_is_refilled() {
     for policy in POLICIES {
         // Repair is switched off, so node 1 is not refilled.
-        let mut world = World::new(1, 3);
-        world.form();
-        let table = world.table("t", options(policy));
+        let (mut world, table) = World::with_table(1, 3, options(policy));
         world.isolate(node(3));
         write(&mut world, node(1), table, "kept");
         let before = world.core(node(1)).incarnation();
@@ -121,7 +104,7 @@ fn a_wiped_node_counts_for_no_request_until_it_is_refilled() {
         }
         let after = world.core(node(1)).incarnation();
         assert!(after > before, "{after:?}");
-        let status = status(&mut world, node(1));
+        let status = world.status(node(1));
         assert_eq!((status.replica_vnodes, status.recovering_vnodes), (8, 8));
         assert_eq!(Some(status.incarnation), after);
         assert!(status.problems.iter().any(|it| it.starts_with("recovering 8/8 vnodes")));
@@ -137,10 +120,7 @@ fn a_wiped_node_is_refilled_and_counts_again() {
         world.start(node(1));
         world.run_until("the node is refilled", |world| is_filled(world, node(1)));
         for key in KEYS {
-            let one = world.send_get(node(1), table, key, Level::One);
-            let ClientResponse::Got(got) = world.wait(one) else {
-                panic!("the replica does not count")
-            };
+            let got = world.get_at(node(1), table, key, Level::One).expect("the replica counts");
             assert_eq!(values(&got), ["kept"], "from its own disk");
         }
         assert_eq!(
@@ -149,8 +129,7 @@ fn a_wiped_node_is_refilled_and_counts_again() {
         );
         // The next start does not detect the same loss again.
         let before = incarnations(&world);
-        world.crash(node(1), true);
-        world.start(node(1));
+        world.restart(node(1), true);
         world.run_ms(5_000);
         assert_eq!(incarnations(&world), before);
         assert!(is_filled(&world, node(1)));
@@ -170,15 +149,11 @@ fn a_refill_continues_after_a_crash() {
             let wait_us = world.random.below(400_000);
             world.run_us(wait_us);
             let power = world.random.below(2) == 0;
-            world.crash(node(1), power);
-            world.start(node(1));
+            world.restart(node(1), power);
         }
         world.run_until("the node is refilled", |world| is_filled(world, node(1)));
         for key in KEYS {
-            let one = world.send_get(node(1), table, key, Level::One);
-            let ClientResponse::Got(got) = world.wait(one) else {
-                panic!("the replica does not count")
-            };
+            let got = world.get_at(node(1), table, key, Level::One).expect("the replica counts");
             assert_eq!(values(&got), ["kept"], "seed {seed}");
         }
     }
@@ -192,8 +167,7 @@ fn an_older_copy_of_a_disk_is_detected_and_refilled() {
         write(&mut world, node(1), table, "old");
         let copy = world.copy(node(1));
         if restarts {
-            world.crash(node(1), true);
-            world.start(node(1));
+            world.restart(node(1), true);
             world.run_ms(1_500);
         }
         world.isolate(node(3));
@@ -215,10 +189,7 @@ fn an_older_copy_of_a_disk_is_detected_and_refilled() {
         world.recover_all();
         world.run_until("the node is refilled", |world| is_filled(world, node(1)));
         for key in KEYS {
-            let one = world.send_get(node(1), table, key, Level::One);
-            let ClientResponse::Got(got) = world.wait(one) else {
-                panic!("the replica does not count")
-            };
+            let got = world.get_at(node(1), table, key, Level::One).expect("the replica counts");
             assert_eq!(values(&got), ["new"]);
         }
     }
@@ -277,8 +248,7 @@ fn if_all_replicas_are_lost_an_operator_must_accept_the_loss() {
     for id in [1, 2].map(node) {
         assert_eq!(world.core(id).recovering(), (8, 8), "each of them needs the other");
     }
-    let request = world.send(node(1), AcceptLoss { vnode: None });
-    assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+    world.accept_loss(node(1));
     world.run_until("the second is filled by the first", |world| {
         [1, 2].into_iter().all(|id| is_filled(world, node(id)))
     });
@@ -287,7 +257,7 @@ fn if_all_replicas_are_lost_an_operator_must_accept_the_loss() {
 
 #[test]
 fn data_without_another_replica_is_unknown_until_the_loss_is_accepted() {
-    let mut world = World::with(8, 3, often);
+    let mut world = World::with(8, 3, repair_often);
     world.form();
     let one = TableOptions { replication: 1, ..options(ConflictPolicy::Latest) };
     let (one, three) =
@@ -312,8 +282,7 @@ fn data_without_another_replica_is_unknown_until_the_loss_is_accepted() {
         let failure = world.get(node(2), one, key).expect_err("the replica may have lost the key");
         assert_eq!(failure.code, FailureCode::Unavailable);
     }
-    let request = world.send(node(1), AcceptLoss { vnode: None });
-    assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+    world.accept_loss(node(1));
     world.run_until("the replica counts", |world| is_filled(world, node(1)));
     for key in KEYS {
         let expected: &[&str] = if lost.contains(&key) { &[] } else { &["acknowledged"] };
@@ -398,7 +367,7 @@ fn an_unconfirmed_node_names_the_members_that_it_waits_for() {
     world.isolate(node(1));
     world.start(node(1));
     world.run_ms(2_000);
-    let status = status(&mut world, node(1));
+    let status = world.status(node(1));
     assert_eq!(status.state, "starting");
     let problem = "0 of the 2 other members have said what they remember of it, and 1 must";
     let waits = status.problems.iter().find(|it| it.contains(problem));
@@ -413,7 +382,7 @@ fn the_status_names_running_nodes_that_have_the_same_id() {
     let address = |port: u16| ([10, 0, 0, 1], port).into();
     for (addresses, is_named) in [(vec![address(7201), address(7301)], true), (Vec::new(), false)] {
         world.core_mut(node(1)).set_shared_id(node(2), addresses);
-        let problems = status(&mut world, node(1)).problems;
+        let problems = world.status(node(1)).problems;
         let names = |it: &String| it.contains("the id n2 (10.0.0.1:7201, 10.0.0.1:7301)");
         assert_eq!(problems.iter().any(names), is_named, "{problems:?}");
     }

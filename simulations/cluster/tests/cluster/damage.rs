@@ -3,9 +3,7 @@
 use quoit_protocol::FailureCode;
 use quoit_ring::{ConflictPolicy, Level, TableOptions};
 
-use crate::world::{Put, World, key, node, options, put, values};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+use crate::world::{POLICIES, Put, World, key, node, options, put, values};
 
 #[test]
 fn a_damaged_key_is_read_from_the_others_and_rebuilt() {
@@ -53,8 +51,7 @@ fn a_failed_read_at_level_all_starts_a_rebuild() {
     let all = Put { level: Some(Level::All), ..put("k", "v") };
     world.put(node(1), table, all).expect("all are up");
     world.damage(node(3), table, "k");
-    let request = world.send_get(node(1), table, "k", Level::All);
-    world.got(request).expect_err("the key is incomplete on one");
+    world.get_at(node(1), table, "k", Level::All).expect_err("the key is incomplete on one");
     world.run_ms(1_000);
     let request = world.send_get(node(1), table, "k", Level::All);
     assert_eq!(values(&world.got(request).expect("it was rebuilt")), ["v"]);

@@ -4,33 +4,18 @@
 use quoit_core::handshake::{PeerHello, judge};
 use quoit_core::peer::PeerMessage;
 use quoit_core::{CoreConfig, Effect};
-use quoit_protocol::{AcceptLoss, ClientResponse, Failure, FailureCode, Seen};
+use quoit_protocol::{Failure, FailureCode, Seen};
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableId};
 use quoit_storage::version::Version;
 
-use crate::world::{Put, WEST_AND_EAST, World, node, options, put, values};
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
+use crate::world::{Put, WEST_AND_EAST, World, node, options, put, repair_often, values};
 
 fn world(seed: u64, policy: ConflictPolicy, configure: fn(&mut CoreConfig)) -> (World, TableId) {
-    let mut world = World::placed(seed, &WEST_AND_EAST, 8, configure);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::placed(seed, &WEST_AND_EAST, 8, configure).and_table(options(policy))
 }
 
 fn are_confirmed(world: &World) -> bool {
-    let mut running = world.ids().into_iter().filter(|id| world.is_running(*id));
-    running.all(|id| world.core(id).incarnation().is_some())
-}
-
-/// Cuts all links between the datacenters.
-fn cut_datacenters(world: &mut World) {
-    for west in 1..=3 {
-        (4..=6).for_each(|east| world.cut(node(west), node(east)));
-    }
+    world.running_ids().into_iter().all(|id| world.core(id).incarnation().is_some())
 }
 
 /// Lets only these nodes run.
@@ -49,8 +34,7 @@ fn write(world: &mut World, at: u64, table: TableId, level: Level) -> Result<(),
 }
 
 fn read(world: &mut World, at: u64, table: TableId, level: Level) -> Result<Vec<String>, Failure> {
-    let request = world.send_get(node(at), table, "k", level);
-    world.got(request).map(|got| values(&got))
+    world.get_at(node(at), table, "k", level).map(|got| values(&got))
 }
 
 #[test]
@@ -102,8 +86,8 @@ fn each_level_succeeds_with_exactly_the_replicas_that_it_needs() {
 #[ignore = "slow: .ci/run scenarios"]
 fn during_a_cut_local_levels_go_on_and_others_name_the_datacenter() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
-        let (mut world, table) = world(2, policy, often);
-        cut_datacenters(&mut world);
+        let (mut world, table) = world(2, policy, repair_often);
+        world.cut_datacenters();
         world.run_ms(10);
         for (at, other) in [(1, "east"), (4, "west")] {
             write(&mut world, at, table, Level::LocalQuorum).expect("two near ones acknowledge");
@@ -154,7 +138,7 @@ fn a_read_at_a_local_level_sends_nothing_to_other_datacenters() {
 #[test]
 fn a_session_that_moves_to_another_datacenter_reads_its_own_writes() {
     let (mut world, table) = world(4, ConflictPolicy::Latest, |_| {});
-    cut_datacenters(&mut world);
+    world.cut_datacenters();
     world.run_ms(10);
     let put = Put { level: Some(Level::LocalQuorum), ..put("k", "own") };
     let written = world.put(node(1), table, put).expect("two near ones acknowledge");
@@ -207,7 +191,7 @@ fn a_cluster_over_two_datacenters_starts_again_from_its_configuration() {
 fn a_node_restarts_while_the_other_datacenter_is_cut_off() {
     let (mut world, table) = world(8, ConflictPolicy::Latest, |_| {});
     world.run_ms(3_000);
-    cut_datacenters(&mut world);
+    world.cut_datacenters();
     world.crash(node(2), true);
     world.crash(node(3), true);
     world.start(node(2));
@@ -220,14 +204,14 @@ fn a_node_restarts_while_the_other_datacenter_is_cut_off() {
 
 #[test]
 fn nodes_whose_disks_were_all_wiped_do_not_count_before_other_datacenters_have_answered() {
-    let (mut world, table) = world(9, ConflictPolicy::Latest, often);
+    let (mut world, table) = world(9, ConflictPolicy::Latest, repair_often);
     write(&mut world, 1, table, Level::All).expect("all are up");
     world.run_ms(3_000);
     // Most voters are in the other datacenter. Otherwise no record could name the loss.
     let western = world.record(node(1)).voters.iter().filter(|voter| voter.0 <= 3).count();
     let lost = if western > 2 { [4, 5, 6] } else { [1, 2, 3] }.map(node);
     let before = world.core(lost[0]).incarnation();
-    cut_datacenters(&mut world);
+    world.cut_datacenters();
     lost.into_iter().for_each(|id| world.wipe(id));
     lost.into_iter().for_each(|id| world.start(id));
     world.run_ms(20_000);
@@ -241,8 +225,7 @@ fn nodes_whose_disks_were_all_wiped_do_not_count_before_other_datacenters_have_a
     world.run_ms(20_000);
     assert!(lost.into_iter().all(|id| world.core(id).recovering().1 > 0));
     for id in lost {
-        let request = world.send(id, AcceptLoss { vnode: None });
-        assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+        world.accept_loss(id);
     }
     world.run_until("they count again", |world| {
         lost.into_iter().all(|id| world.core(id).recovering().1 == 0)
@@ -254,7 +237,7 @@ fn nodes_whose_disks_were_all_wiped_do_not_count_before_other_datacenters_have_a
 /// A write at the level quorum may be on the lost replica and on far ones only.
 #[test]
 fn a_refilled_replica_waits_for_another_datacenter() {
-    let (mut world, _) = world(10, ConflictPolicy::Latest, often);
+    let (mut world, _) = world(10, ConflictPolicy::Latest, repair_often);
     world.run_ms(3_000);
     world.wipe(node(1));
     world.start(node(1));
@@ -263,7 +246,7 @@ fn a_refilled_replica_waits_for_another_datacenter() {
         let record = world.core(node(1)).record();
         own.is_some_and(|own| record.is_some_and(|record| record.incarnation(node(1)) == own))
     });
-    cut_datacenters(&mut world);
+    world.cut_datacenters();
     world.run_ms(20_000);
     assert!(world.core(node(1)).recovering().1 > 0, "the neighbours alone are not enough");
     world.recover_all();

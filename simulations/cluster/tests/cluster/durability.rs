@@ -4,7 +4,6 @@ use quoit_protocol::status::REFILL_RATE_MAX;
 use quoit_ring::durability::exposure_hours;
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::hints::status;
 use crate::world::{World, named, node, options, put};
 
 /// What a refill takes beside its bytes: the start, a version of the record, and the first exchange. It stands for the replacement.
@@ -18,7 +17,7 @@ fn refill_under_load(world: &mut World, id: NodeId, table: TableId) -> f64 {
     world.run_until("the loss is noticed", |world| {
         world.core(id).record().is_some() && world.core(id).recovering().1 > 0
     });
-    while status(world, id).recovering_vnodes > 0 {
+    while world.status(id).recovering_vnodes > 0 {
         for asked in world.ids().repeat(10) {
             world.send_get(asked, table, "absent", Level::One);
         }
@@ -41,7 +40,7 @@ fn a_refill_under_load_ends_within_the_calculated_time_and_its_rate_survives_a_r
     for number in 0..1_000 {
         world.put(node(1), table, put(named(number), &"v".repeat(10_000))).expect("all are up");
     }
-    let before = status(&mut world, node(3));
+    let before = world.status(node(3));
     let calculated_s = |rate: Option<u64>| {
         3_600.0 * exposure_hours(START_S / 3_600.0, before.tables[0].bytes, rate.expect("a rate"))
     };
@@ -53,10 +52,9 @@ fn a_refill_under_load_ends_within_the_calculated_time_and_its_rate_survives_a_r
     assert!(took_s <= assumed_s, "{took_s} s against {assumed_s} s");
 
     world.run_ms(2_000);
-    world.crash(node(3), true);
-    world.start(node(3));
+    world.restart(node(3), true);
     world.run_ms(5_000);
-    let measured = status(&mut world, node(3)).refill_rate();
+    let measured = world.status(node(3)).refill_rate();
     assert!((calculated_s(measured) - START_S - took_s).abs() < 2.0, "{measured:?} in {took_s} s");
     // Peers that begin exchanges of their own can make a refill faster than its limit. The command never counts on that.
     let measured_s = calculated_s(measured.min(before.counter(REFILL_RATE_MAX)));

@@ -4,7 +4,7 @@ use quoit_protocol::{ClientResponse, Expiry, Export, Failure, FailureCode, Get, 
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, WallTime};
 use quoit_storage::version::BUCKET_MS_BITS;
 
-use crate::world::{Put, World, key, node, options, put, values};
+use crate::world::{Put, World, key, node, options, put, repair_seldom, values};
 
 /// Wall-clock time at which each world begins, in milliseconds.
 const BORN_MS: u64 = 1_700_000_000_000;
@@ -18,7 +18,7 @@ fn with_ttl(key: &'static str, ttl_ms: u64) -> Put {
 
 #[track_caller]
 fn assert_lives_everywhere(world: &mut World, table: TableId, key: &str, lives: bool) {
-    for id in world.ids().into_iter().filter(|id| world.is_running(*id)).collect::<Vec<_>>() {
+    for id in world.running_ids() {
         let expected: &[&str] = if lives { &["v"] } else { &[] };
         assert_eq!(world.read(id, table, key), expected, "{key} at {id}");
     }
@@ -173,9 +173,8 @@ fn a_clock_that_jumps_back_and_forth_brings_no_expired_value_back() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn no_value_is_garbage_collected_early_because_one_clock_is_ahead() {
-    let mut world = World::with(6, 3, |config| config.repair_interval_ms = 20_000);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::with(6, 3, repair_seldom).and_table(options(ConflictPolicy::Latest));
     world.skew(node(2), WRONG_MS);
     // The value expires just before a bucket of the digests ends, and can be garbage-collected with this bucket.
     let bucket_ms = 1 << BUCKET_MS_BITS;
@@ -252,8 +251,7 @@ fn no_value_expires_early_or_late_after_a_restart_while_all_clocks_are_right() {
         for name in ["before", "after"] {
             let sent_us = world.time_us();
             world.put(node(1), table, with_ttl(name, TTL_MS)).expect("all are up");
-            world.crash(node(3), false);
-            world.start(node(3));
+            world.restart(node(3), false);
             while !world.read(node(1), table, name).is_empty() {
                 world.run_ms(1);
             }

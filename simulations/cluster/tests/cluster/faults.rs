@@ -197,7 +197,7 @@ impl Run {
             2 | 3 => {
                 if let Some(down) = self.down.pop_first() {
                     // A node can start only if its disk has space.
-                    self.world.machine(down).stores[0].disk.limit(None);
+                    self.world.free_disk(down);
                     self.world.start(down);
                 }
             }
@@ -229,7 +229,7 @@ impl Run {
         }
         let disk = self.world.machine(one).stores[0].disk.clone();
         match self.below(3) {
-            0 => disk.limit(Some(disk.used_bytes())),
+            0 => self.world.fill_disk(one),
             1 if may_crash => {
                 disk.fail_syncs(1);
                 self.world.run_ms(5);
@@ -238,7 +238,7 @@ impl Run {
             }
             // Damage only node 1: a write may have only two copies, and both could be lost.
             _ if self.world.is_running(node(1)) => {
-                self.world.machine(node(1)).stores[0].disk.limit(None);
+                self.world.free_disk(node(1));
                 let key = KEYS[usize::try_from(self.below(3)).expect("small")];
                 self.world.damage(node(1), self.table, key);
             }
@@ -247,10 +247,7 @@ impl Run {
     }
 
     fn end_faults(&mut self) {
-        self.world
-            .ids()
-            .into_iter()
-            .for_each(|id| self.world.machine(id).stores[0].disk.limit(None));
+        self.world.ids().into_iter().for_each(|id| self.world.free_disk(id));
         self.down.clear();
         self.world.recover_all();
     }
@@ -288,8 +285,7 @@ impl Run {
         for key in KEYS {
             let began = self.world.time_us();
             let at = self.any_node();
-            let request = self.world.send_get(at, self.table, key, Level::All);
-            let got = self.world.got(request).expect("all are up");
+            let got = self.world.get_at(at, self.table, key, Level::All).expect("all are up");
             self.check_read(key, began, &got);
         }
     }

@@ -9,14 +9,16 @@ mod sweeps;
 mod watching;
 
 use bytes::Bytes;
+use quoit_core::Effect;
 use quoit_core::lane::{Batch, FIRST_NUMBER, LaneId, LaneState};
+use quoit_core::peer::PeerMessage;
 use quoit_protocol::feed::{EventKind, FeedEvent};
-use quoit_protocol::{ChangeTables, ClientResponse, Key, Sibling, TableChange};
+use quoit_protocol::{Key, Sibling, TableChange};
 use quoit_ring::tracking::{FeedOptions, Lane, LaneCount, Tracking, TrackingChange};
-use quoit_ring::{ConflictPolicy, TableId};
+use quoit_ring::{ConflictPolicy, NodeId, TableId};
 use quoit_storage::version::Content;
 
-use crate::world::{World, key, node, options};
+use crate::world::{World, key, options};
 
 /// A cluster with the tracked table "t".
 pub struct Tracked {
@@ -63,19 +65,12 @@ impl Tracked {
         world.form();
         let (name, options, datacenters) = ("t".to_owned(), options(policy), Vec::new());
         let change = TableChange::CreateTracked { name, options, datacenters, tracking };
-        let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-        let response = world.wait(request);
-        assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");
-        world.run_until("the table is known", |world| {
-            world.ids().iter().all(|id| world.record(*id).table("t").is_some())
-        });
-        Self { table: world.record(node(1)).table("t").expect("just made").id, world }
+        Self { table: world.table_by("t", change), world }
     }
 
     /// The feeds and indexes, as the first running node knows them.
     pub fn tracking(&self) -> Tracking {
-        let running = self.world.ids().into_iter().find(|id| self.world.is_running(*id));
-        let table = self.world.record(running.expect("a node runs")).table_by_id(self.table);
+        let table = self.world.record(self.world.first_running()).table_by_id(self.table);
         table.and_then(|table| table.tracking.as_deref()).expect("the table is tracked").clone()
     }
 
@@ -121,5 +116,17 @@ impl Tracked {
     pub fn outbox_length(&mut self, name: &str) -> usize {
         let state = self.world.latest_state(self.table, &key(name));
         state.versions().last().and_then(|it| it.extension.as_ref()).map_or(0, |it| it.outbox.len())
+    }
+
+    /// Waits until a node sends a new state to a replica, and returns that node. [`World::seen`] must be set.
+    fn wait_for_proposal(&mut self) -> NodeId {
+        let proposer = |world: &World| {
+            world.seen.iter().flatten().find_map(|(id, effect)| match effect {
+                Effect::ToPeer { message: PeerMessage::AcceptKey(_), .. } => Some(*id),
+                _ => None,
+            })
+        };
+        self.world.run_until("the state is proposed", |world| proposer(world).is_some());
+        proposer(&self.world).expect("just seen")
     }
 }

@@ -1,20 +1,16 @@
 //! Data that was deleted and garbage-collected does not return, whichever replicas a reader asks, and even if one of
 //! them has an old floor.
 
-use quoit_core::CoreConfig;
 use quoit_core::event::Event;
 use quoit_core::peer::{PeerHead, PeerMerge};
-use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::world::{Put, World, delete, key, node, options, put, values};
+use crate::world::{
+    POLICIES, Put, World, delete, merge_of, node, options, put, repair_seldom, values,
+};
 
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
 /// Time after which a deletion has been settled and garbage-collected: two buckets and two rounds.
 const COLLECTED_MS: u64 = 45 * 60_000;
-
-fn seldom(config: &mut CoreConfig) {
-    config.repair_interval_ms = 20_000;
-}
 
 /// A cluster in which the key "k" was deleted and its tombstone garbage-collected. Node 3 has just got an older copy
 /// of its disk, which still holds the value. The node `released` speaks the peer protocol of the last release.
@@ -23,7 +19,7 @@ fn with_an_older_copy(
     policy: ConflictPolicy,
     released: Option<NodeId>,
 ) -> (World, TableId) {
-    let mut world = World::with(seed, 3, seldom);
+    let mut world = World::with(seed, 3, repair_seldom);
     if let Some(id) = released {
         world.set_peer_version(id, 5);
     }
@@ -95,25 +91,8 @@ fn a_deleted_value_on_one_replica_is_ignored_if_another_has_a_higher_floor() {
                 world.core(node(3)).incarnation().is_some()
             });
             world.run_ms(100);
-            let record = world.record(node(1)).clone();
-            let vnode = record.vnodes.vnode_of(record.token(b"k"));
-            let head = PeerHead {
-                table,
-                vnode,
-                configuration: record.configuration(vnode),
-                time: HybridTime::ZERO,
-                deadline_ms: 10_000,
-                trace: None,
-            };
-            let rebuild = PeerMerge {
-                head,
-                key: key("k"),
-                set: Default::default(),
-                rebuild: true,
-                values: Vec::new(),
-                stands_in_for: None,
-                floor: None,
-            };
+            let head = PeerHead { deadline_ms: 10_000, ..world.peer_head(node(1), table, b"k") };
+            let rebuild = PeerMerge { rebuild: true, ..merge_of(head, "k", Default::default()) };
             let (from, request) = (node(1), 99);
             world.pass_event(node(3), Event::Peer { from, request, message: rebuild.into() });
             world.run_ms(10);

@@ -3,7 +3,7 @@
 
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
 
-use crate::membership::{finish, move_seat, vnode_of};
+use crate::membership::{finish, move_seat};
 use crate::world::{Put, World, named, node, options, put, values};
 
 /// The replicas of a key: `first`, `second` and `former`. Then `former` loses its seat to n1.
@@ -24,8 +24,7 @@ impl Key {
 
     /// The values that all present owners have together.
     fn read(&self, world: &mut World) -> Vec<String> {
-        let request = world.send_get(self.second, self.table, self.name, Level::All);
-        values(&world.got(request).expect("all are up"))
+        values(&world.get_at(self.second, self.table, self.name, Level::All).expect("all are up"))
     }
 
     /// Number of values that a replica has.
@@ -46,7 +45,7 @@ fn with_write_of_former_owner() -> (World, Key) {
     let name = name.expect("each virtual node has three of four members");
     let [first, second, former] = world.primaries(table, name)[..] else { panic!("N is 3") };
     let key = Key { table, name, first, second, former };
-    let vnode = vnode_of(&world, name);
+    let vnode = world.vnode_of(name);
     move_seat(&mut world, vnode, learner);
     world.run_until("the learner has all data", |world| {
         world.core(learner).counters().copied_vnodes > 0
@@ -78,7 +77,7 @@ fn a_member_that_gets_its_seat_back_does_not_delete_what_it_has_forgotten() {
     assert_eq!(counts, [Some(1), Some(1), Some(0)]);
     world.crash(key.first, false);
     world.crash(key.second, false);
-    let vnode = vnode_of(&world, key.name);
+    let vnode = world.vnode_of(key.name);
     move_seat(&mut world, vnode, key.former);
     finish(&mut world);
     world.recover_all();

@@ -11,7 +11,7 @@ use crate::world::{Put, World, client_asks, options, put};
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId, NodeId, Vec<NodeId>) {
     let (world, table) = World::with_table(seed, 5, options(policy));
     let primaries = world.primaries(table, "k");
-    let outside = world.ids().into_iter().find(|id| !primaries.contains(id)).expect("five, N is 3");
+    let outside = world.outsiders(table, "k")[0];
     (world, table, outside, primaries)
 }
 

@@ -175,8 +175,7 @@ impl Run {
         };
         let time_ms = self.world.random.below(1_500);
         self.world.run_ms(time_ms);
-        self.world.crash(node, true);
-        self.world.start(node);
+        self.world.restart(node, true);
     }
 }
 

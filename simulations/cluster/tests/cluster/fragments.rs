@@ -1,14 +1,12 @@
 //! The core's part of erasure codes: fragments follow their seats, and each loss of one leaves a mark. The tests play the coder.
 
-use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
+use quoit_protocol::members::MembersChange;
+use quoit_protocol::{ClientResponse, TableChange};
 use quoit_ring::layout::{Change, Mark, Marks, Plan, PlannedMove, Staged, apply};
 use quoit_ring::{Code, Companion, ConflictPolicy, NodeId, TableId};
 use quoit_storage::store::Durability;
 
 use crate::closings::{begin, finish, often};
-use crate::hints::status;
-use crate::membership::vnode_of;
 use crate::removals::{accept_losses, begin_joining};
 use crate::world::{World, node, options, put};
 
@@ -28,26 +26,23 @@ fn with_fragments(world: &mut World) -> (u8, TableId, NodeId) {
         code: Some(CODE),
         since: world.record(node(1)).epoch,
     };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    let answer = world.wait(request);
-    assert!(matches!(answer, ClientResponse::Record(_)), "{answer:?}");
+    world.change_tables(node(1), change);
     world.run_ms(1_000);
     let record = world.record(node(1)).clone();
     let table_of = |seat| Companion::Fragments(seat).of(record.tables[0].id);
     for seat in CODE.seats() {
         world.put(node(1), table_of(seat), put(KEY, "fragment")).expect("all are up");
     }
-    let seats = record.seats(vnode_of(world, KEY)).filter(|(_, owner)| *owner != node(1));
+    let seats = record.seats(world.vnode_of(KEY)).filter(|(_, owner)| *owner != node(1));
     seats.last().map(|(seat, owner)| (seat, table_of(seat), owner)).expect("there are six seats")
 }
 
 fn mark(world: &World) -> Option<Mark> {
-    world.record(node(1)).marks().get(&vnode_of(world, KEY)).copied()
+    world.record(node(1)).marks().get(&world.vnode_of(KEY)).copied()
 }
 
 fn ask(world: &mut World, change: MembersChange) -> ClientResponse {
-    let request = world.send(node(1), ChangeMembers { change, deadline_ms: 10_000 });
-    let answer = world.wait(request);
+    let answer = world.try_change_members(node(1), change);
     world.run_ms(1_000);
     answer
 }
@@ -70,12 +65,11 @@ fn a_wiped_member_counts_as_refilling_until_its_latest_marks_are_cleared() {
     assert!(world.read(node(1), table, KEY).is_empty());
     let later = wipe(&mut world, owner);
     ask(&mut world, MembersChange::Rebuilt(earlier));
-    world.crash(owner, true);
-    world.start(owner);
+    world.restart(owner, true);
     world.run_ms(5_000);
-    assert_eq!(status(&mut world, owner).recovering_vnodes, 8);
+    assert_eq!(world.status(owner).recovering_vnodes, 8);
     ask(&mut world, MembersChange::Rebuilt(later));
-    assert_eq!(status(&mut world, owner).recovering_vnodes, 0);
+    assert_eq!(world.status(owner).recovering_vnodes, 0);
     world.end();
 }
 
@@ -84,13 +78,12 @@ fn a_marked_seat_does_not_count_for_a_snapshot_and_its_mark_ends_with_the_bucket
     let mut world = World::sized(2, 6, 8, often);
     let (_, _, owner) = with_fragments(&mut world);
     wipe(&mut world, owner);
-    let (record, vnode) = (world.record(node(1)), vnode_of(&world, KEY));
+    let (record, vnode) = (world.record(node(1)), world.vnode_of(KEY));
     let lacking =
         |missing| record.lacking_fragments((vnode, CODE), &[record], |seat, _| seat >= missing);
     assert!(lacking(1).is_empty() && lacking(2).contains(&owner));
     let change = TableChange::Drop { name: "b".to_owned() };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    world.wait(request);
+    world.try_change_tables(node(1), change);
     assert_eq!((mark(&world), world.record(node(1)).owners[0].len()), (None, 3));
     world.end();
 }
@@ -157,8 +150,7 @@ fn a_power_failure_takes_no_fragment() {
         world.start(id);
     }
     let (_, table, owner) = with_fragments(&mut world);
-    world.crash(owner, true);
-    world.start(owner);
+    world.restart(owner, true);
     world.run_ms(20_000);
     assert_eq!(
         (world.read(node(1), table, KEY), mark(&world)),
@@ -169,7 +161,7 @@ fn a_power_failure_takes_no_fragment() {
 
 /// A member that has no seat in the virtual node of [`KEY`].
 fn outsider(world: &World) -> NodeId {
-    let (record, vnode) = (world.record(node(1)), vnode_of(world, KEY));
+    let (record, vnode) = (world.record(node(1)), world.vnode_of(KEY));
     world
         .ids()
         .into_iter()
@@ -183,7 +175,7 @@ fn the_removal_of_more_than_m_holders_waits_until_the_loss_is_accepted() {
     let (_, table, owner) = with_fragments(&mut world);
     // These members hold nothing but fragments.
     let lost =
-        Vec::from_iter(world.record(node(1)).seats(vnode_of(&world, KEY)).skip(3).map(|it| it.1));
+        Vec::from_iter(world.record(node(1)).seats(world.vnode_of(KEY)).skip(3).map(|it| it.1));
     let left = Vec::from_iter((1..=9).filter(|id| !lost.contains(&node(*id))));
     lost.iter().for_each(|id| world.crash(*id, false));
     world.run_ms(20_000);
@@ -198,7 +190,7 @@ fn the_removal_of_more_than_m_holders_waits_until_the_loss_is_accepted() {
 fn a_cancelled_removal_lets_no_seat_move_without_its_fragments() {
     let mut world = World::sized(8, 7, 1, often);
     let (seat, _, owner) = with_fragments(&mut world);
-    let (mut record, vnode) = (world.record(node(1)).clone(), vnode_of(&world, KEY));
+    let (mut record, vnode) = (world.record(node(1)).clone(), world.vnode_of(KEY));
     let (staged, planned) =
         (vec![Staged::Remove(owner)], PlannedMove { vnode, seat, to: outsider(&world) });
     let enter = Change::Enter(vec![(planned, record.configuration(vnode))]);
@@ -221,7 +213,7 @@ fn the_scrub_deletes_the_fragments_of_a_former_seat() {
     });
     let (seat, table, owner) = with_fragments(&mut world);
     for seat in [seat, seat - 1] {
-        let moves = vec![PlannedMove { vnode: vnode_of(&world, KEY), seat, to: outsider(&world) }];
+        let moves = vec![PlannedMove { vnode: world.vnode_of(KEY), seat, to: outsider(&world) }];
         ask(&mut world, MembersChange::Apply(Plan { staged: Vec::new(), moves }));
         finish(&mut world, 1, |_| {});
     }

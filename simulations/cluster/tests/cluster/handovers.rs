@@ -11,9 +11,8 @@ use crate::world::{WEST_AND_EAST, World, named, node, options};
 /// Delay of each message, so that writes are under way whenever the record changes.
 const DELAY_US: u64 = 20_000;
 
-fn with_table(mut world: World, options: TableOptions) -> (World, TableId) {
-    world.form();
-    let table = world.table("t", options);
+fn with_table(world: World, options: TableOptions) -> (World, TableId) {
+    let (mut world, table) = world.and_table(options);
     world.set_delay_us(DELAY_US);
     (world, table)
 }
@@ -103,9 +102,7 @@ fn a_damaged_register_with_one_replica_is_written_again_while_its_move_waits() {
 
 #[test]
 fn a_member_departs_only_after_it_has_answered_the_writes_that_it_forwards() {
-    let mut world = World::sized(1, 4, 8, often);
-    world.form();
-    let table = world.table("t", single());
+    let (mut world, table) = World::sized(1, 4, 8, often).and_table(single());
     begin(&mut world, 1, vec![Staged::Leave(node(4))]);
     world.run_until("n4 has no seat", |world| world.record(node(4)).owned_vnodes(node(4)) == 0);
     let name = new_keys().find(|name| world.primaries(table, name) == [node(3)]);

@@ -1,22 +1,13 @@
 //! Hinted handoff: the coordinators of writes that a replica has missed deliver them when the replica is back.
 
 use quoit_core::{CoreConfig, HintCounters};
-use quoit_protocol::{AskStatus, ChangeTables, ClientResponse, TableChange, status::NodeStatus};
+use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::world::{Put, World, delete, named, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
-
-fn hints(config: &mut CoreConfig) {
-    config.hint_bytes_max = 1 << 20;
-}
+use crate::world::{POLICIES, Put, World, delete, keep_hints, named, node, options, put};
 
 fn world(seed: u64, policy: ConflictPolicy, configure: fn(&mut CoreConfig)) -> (World, TableId) {
-    let mut world = World::with(seed, 3, configure);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::with(seed, 3, configure).and_table(options(policy))
 }
 
 fn write(world: &mut World, by: u64, table: TableId, key: &'static str, value: &str) {
@@ -28,16 +19,8 @@ fn counters(world: &World, id: NodeId) -> HintCounters {
     world.core(id).counters().hints
 }
 
-pub fn status(world: &mut World, id: NodeId) -> NodeStatus {
-    let request = world.send(id, AskStatus {});
-    match world.wait(request) {
-        ClientResponse::Status(status) => *status,
-        other => panic!("{other:?}"),
-    }
-}
-
 fn waiting(world: &mut World, id: NodeId) -> u64 {
-    status(world, id).hints.iter().map(|hints| hints.number).sum()
+    world.status(id).hints.iter().map(|hints| hints.number).sum()
 }
 
 /// Runs until all three nodes hold the same set for each key, and no hints are left.
@@ -57,14 +40,14 @@ fn expect_delivered(world: &mut World, table: TableId, keys: &[&str]) {
         [2, 3].iter().any(|other| world.stored(node(*other), table, key) != held)
     });
     let differ = differ.count();
-    let left = [1, 2, 3].map(|id| (status(world, node(id)).hints, counters(world, node(id))));
+    let left = [1, 2, 3].map(|id| (world.status(node(id)).hints, counters(world, node(id))));
     panic!("not everything was delivered: {differ} keys differ, {left:?}");
 }
 
 #[test]
 fn writes_that_a_dead_node_missed_are_counted_and_delivered() {
     for policy in POLICIES {
-        let (mut world, table) = world(1, policy, hints);
+        let (mut world, table) = world(1, policy, keep_hints);
         let keys: Vec<_> = (0..200).map(named).collect();
         keys[..50].iter().for_each(|key| write(&mut world, 1, table, key, "before"));
         world.crash(node(3), true);
@@ -75,8 +58,7 @@ fn writes_that_a_dead_node_missed_are_counted_and_delivered() {
         world.put(node(2), table, gone).expect("two are up");
         world.run_ms(1_000);
         // A key has one hint, even if the target has missed several of its writes.
-        let reported: Vec<_> =
-            [1, 2].iter().flat_map(|id| status(&mut world, node(*id)).hints).collect();
+        let reported: Vec<_> = [1, 2].iter().flat_map(|id| world.status(node(*id)).hints).collect();
         assert!(reported.iter().all(|hints| hints.target == node(3)), "{reported:?}");
         let number: u64 = reported.iter().map(|hints| hints.number).sum();
         assert!((200..=201).contains(&number), "{reported:?}");
@@ -97,7 +79,7 @@ fn writes_that_a_dead_node_missed_are_counted_and_delivered() {
 #[ignore = "slow: .ci/run scenarios"]
 fn hints_are_delivered_despite_crashes_of_both_sides() {
     for seed in 10..30 {
-        let (mut world, table) = world(seed, ConflictPolicy::Siblings, hints);
+        let (mut world, table) = world(seed, ConflictPolicy::Siblings, keep_hints);
         let keys: Vec<_> = (0..150).map(named).collect();
         world.crash(node(3), false);
         keys.iter().for_each(|key| write(&mut world, 1, table, key, "meanwhile"));
@@ -118,7 +100,7 @@ fn hints_are_delivered_despite_crashes_of_both_sides() {
 
 #[test]
 fn writes_during_a_delivery_are_delivered_too() {
-    let (mut world, table) = world(3, ConflictPolicy::Latest, hints);
+    let (mut world, table) = world(3, ConflictPolicy::Latest, keep_hints);
     let keys: Vec<_> = (0..100).map(named).collect();
     world.isolate(node(3));
     keys.iter().for_each(|key| write(&mut world, 1, table, key, "first"));
@@ -137,7 +119,7 @@ fn writes_during_a_delivery_are_delivered_too() {
 
 #[test]
 fn a_replica_that_does_not_answer_in_time_gets_a_hint() {
-    let (mut world, table) = world(4, ConflictPolicy::Latest, hints);
+    let (mut world, table) = world(4, ConflictPolicy::Latest, keep_hints);
     // The connection stays open, but the replica does not answer.
     world.pause(node(3), 20_000);
     write(&mut world, 1, table, "k", "v");
@@ -151,7 +133,7 @@ fn a_replica_that_does_not_answer_in_time_gets_a_hint() {
 
 #[test]
 fn a_replica_that_answers_after_the_client_has_its_result_gets_no_hint() {
-    let (mut world, table) = world(5, ConflictPolicy::Siblings, hints);
+    let (mut world, table) = world(5, ConflictPolicy::Siblings, keep_hints);
     (0..100).map(named).for_each(|key| write(&mut world, 1, table, key, "v"));
     world.run_ms(20_000);
     for id in 1..=3 {
@@ -182,13 +164,12 @@ fn hints_that_are_too_old_or_too_many_are_dropped_and_counted() {
 
 #[test]
 fn hints_of_a_dropped_table_are_dropped() {
-    let (mut world, table) = world(7, ConflictPolicy::Latest, hints);
+    let (mut world, table) = world(7, ConflictPolicy::Latest, keep_hints);
     world.crash(node(3), false);
     (0..20).map(named).for_each(|key| write(&mut world, 1, table, key, "v"));
     world.run_ms(1_000);
     let change = TableChange::Drop { name: "t".to_owned() };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 20_000 });
-    world.wait(request);
+    world.ask(node(1), ChangeTables { change, deadline_ms: 20_000 });
     world.recover_all();
     world.run_ms(5_000);
     assert_eq!(waiting(&mut world, node(1)), 0);
@@ -199,7 +180,7 @@ fn hints_of_a_dropped_table_are_dropped() {
 #[test]
 fn a_draining_node_delivers_its_hints_even_if_clients_are_active() {
     let slow: fn(&mut CoreConfig) = |config| {
-        hints(config);
+        keep_hints(config);
         config.repair_busy_bytes_per_second = 1;
     };
     let (mut world, table) = world(9, ConflictPolicy::Latest, slow);
@@ -237,7 +218,7 @@ fn a_draining_node_delivers_its_hints_even_if_clients_are_active() {
 fn dropping_a_table_while_its_hints_are_delivered_closes_no_connection() {
     let mut delivered = 0;
     for seed in 0..60 {
-        let (mut world, table) = world(seed, ConflictPolicy::Latest, hints);
+        let (mut world, table) = world(seed, ConflictPolicy::Latest, keep_hints);
         let other = world.table("other", options(ConflictPolicy::Latest));
         world.crash(node(3), false);
         world.run_ms(10);
@@ -251,8 +232,7 @@ fn dropping_a_table_while_its_hints_are_delivered_closes_no_connection() {
         let delay_ms = world.random.below(3_000);
         world.run_ms(delay_ms);
         let change = TableChange::Drop { name: "t".to_owned() };
-        let request = world.send(node(2), ChangeTables { change, deadline_ms: 5_000 });
-        world.wait(request);
+        world.ask(node(2), ChangeTables { change, deadline_ms: 5_000 });
         expect_delivered(&mut world, other, &["a", "b", "c", "d", "e", "f"]);
         let counters = counters(&world, node(1));
         assert_eq!(counters.noted, counters.delivered + counters.table_dropped, "seed {seed}");

@@ -100,8 +100,7 @@ fn repeated(edit: &EditKey) -> EditKey {
 
 /// Changes the tables at a node, and waits until all nodes know the result.
 fn change_tables(world: &mut World, at: NodeId, change: TableChange) -> Result<(), Failure> {
-    let request = world.send(at, ChangeTables { change, deadline_ms: 10_000 });
-    if let ClientResponse::Failure(failure) = world.wait(request) {
+    if let ClientResponse::Failure(failure) = world.try_change_tables(at, change) {
         return Err(failure);
     }
     world.run_until("all follow the record", |world| {
@@ -149,10 +148,7 @@ impl Client {
 
     /// The nodes that may coordinate the item, the preferred one first.
     fn coordinators(&self) -> [NodeId; 3] {
-        let record = self.world.record(node(1));
-        let token = record.token(b"k");
-        let nodes = record.register_coordinators(record.vnodes.vnode_of(token), 3, token);
-        nodes.collect::<Vec<_>>().try_into().expect("N is 3")
+        self.world.coordinators(self.table, b"k").try_into().expect("N is 3")
     }
 
     /// The hybrid time of the item's preferred coordinator.

@@ -8,17 +8,13 @@ use quoit_core::{CoreConfig, Effect};
 use quoit_protocol::{Got, Seen};
 use quoit_ring::{ConflictPolicy, Level, TableId};
 
-use crate::world::{Put, World, delete, node, options, put};
+use crate::world::{Put, World, delete, node, options, put, repair_often};
 
 /// Maximum size of a message, which has room for two of the long values.
 const MESSAGE_BYTES: usize = 250_000;
 
 fn small_messages(config: &mut CoreConfig) {
     config.message_bytes_max = MESSAGE_BYTES;
-}
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
 }
 
 fn long(letter: char) -> String {
@@ -34,10 +30,7 @@ fn is_partial(got: &Got) -> bool {
 }
 
 fn world(seed: u64) -> (World, TableId) {
-    let mut world = World::with(seed, 3, small_messages);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Siblings));
-    (world, table)
+    World::with(seed, 3, small_messages).and_table(options(ConflictPolicy::Siblings))
 }
 
 /// Writes one value for each letter, in such a way that only one node gets it.
@@ -57,9 +50,8 @@ fn write_out_of_line(world: &mut World, table: TableId, letters: [&str; 3]) {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn concurrent_large_values_are_read_and_replaced_part_by_part() {
-    let mut world = World::with(1, 3, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Siblings));
+    let (mut world, table) =
+        World::with(1, 3, repair_often).and_table(options(ConflictPolicy::Siblings));
     let value = |number: u64| number.to_string().repeat(4 << 20);
     let write = |number| (number, node(1 + number % 3), put("k", &value(number)));
     let requests: Vec<(u64, u64)> = (0..6)

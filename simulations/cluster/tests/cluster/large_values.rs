@@ -104,17 +104,15 @@ fn no_replica_acknowledges_a_write_that_its_coordinator_could_not_store() {
     world.put(node(1), table, one(&long('a'))).expect("one is enough");
     world.recover_all();
     world.run_ms(1_000);
-    let disk = world.machine(node(1)).stores[0].disk.clone();
-    disk.limit(Some(disk.used_bytes()));
+    world.fill_disk(node(1));
     // Both requests are in one batch, for which the disk has no space.
     let filler = world.send_put(node(1), table, put("j", &long('x').repeat(3)));
     let request = world.send_put(node(1), table, put("k", "b"));
     let written = world.written(request);
     let _ = world.written(filler);
-    disk.limit(None);
+    world.free_disk(node(1));
     world.run_ms(12_000);
-    let request = world.send_get(node(2), table, "k", Level::All);
-    let got = world.got(request).expect("all are up");
+    let got = world.get_at(node(2), table, "k", Level::All).expect("all are up");
     assert!(written.is_err() || letters(&got) == "ab", "{written:?}, but {}", letters(&got));
     assert!(written.is_err(), "no replica has kept it");
     world.end();
@@ -132,8 +130,7 @@ fn a_read_fetches_a_value_from_another_replica_and_repairs_those_that_lack_it() 
         world.recover_all();
         world.run_ms(1_000);
         travelled(&mut world);
-        let request = world.send_get(node(1), table, "k", Level::All);
-        let got = world.got(request).expect("all are up");
+        let got = world.get_at(node(1), table, "k", Level::All).expect("all are up");
         assert_eq!((letters(&got).as_str(), got.repaired), (expected, true));
         world.run_ms(600);
         assert_eq!(

@@ -1,63 +1,40 @@
 //! Moves of virtual nodes between members: no write is lost, whatever happens to the nodes meanwhile.
 
-use quoit_core::CoreConfig;
-use quoit_protocol::ClientResponse;
-use quoit_protocol::members::{ChangeMembers, MembersChange};
+use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::{Plan, PlannedMove, Staged, plan};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, VnodeIndex};
 use quoit_storage::version::Version;
 
-use crate::world::{Put, World, delete, named, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-    config.leftover_ms = 1_000;
-}
+use crate::closings::often;
+use crate::world::{POLICIES, Put, World, delete, named, node, options, put};
 
 /// Four members, and a table with N = 3.
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::with(seed, 4, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::with(seed, 4, often).and_table(options(policy))
 }
 
 fn quorum(key: &'static str, value: &str) -> Put {
     Put { level: Some(Level::Quorum), deadline_ms: Some(10_000), ..put(key, value) }
 }
 
-pub fn vnode_of(world: &World, key: &str) -> VnodeIndex {
-    let record = world.record(node(1));
-    record.vnodes.vnode_of(record.token(key.as_bytes()))
-}
-
 /// Keys that are in the same virtual node.
 pub fn neighbours(world: &World, count: usize) -> Vec<&'static str> {
-    let (keys, vnode) = ((0..).map(named), vnode_of(world, named(0)));
-    keys.filter(|key| vnode_of(world, key) == vnode).take(count).collect()
-}
-
-/// Node 1 changes the members.
-fn change(world: &mut World, change: MembersChange) {
-    let request = world.send(node(1), ChangeMembers { change, deadline_ms: 10_000 });
-    let answer = world.wait(request);
-    assert!(matches!(answer, ClientResponse::Members(_)), "{answer:?}");
+    let (keys, vnode) = ((0..).map(named), world.vnode_of(named(0)));
+    keys.filter(|key| world.vnode_of(key) == vnode).take(count).collect()
 }
 
 /// Performs the staged change, with the moves that the planner chooses.
 fn change_member(world: &mut World, staged: Staged) {
     let staged = vec![staged];
-    change(world, MembersChange::Stage(staged.clone()));
+    world.change_members(node(1), MembersChange::Stage(staged.clone()));
     let planned = plan(world.record(node(1)), &staged).expect("a possible change");
-    change(world, MembersChange::Apply(planned));
+    world.change_members(node(1), MembersChange::Apply(planned));
 }
 
 /// Starts the move of the last seat of a virtual node.
 pub fn move_seat(world: &mut World, vnode: VnodeIndex, to: NodeId) {
     let moves = vec![PlannedMove { vnode, seat: 2, to }];
-    change(world, MembersChange::Apply(Plan { staged: Vec::new(), moves }));
+    world.change_members(node(1), MembersChange::Apply(Plan { staged: Vec::new(), moves }));
 }
 
 fn is_moving(world: &World) -> bool {
@@ -76,12 +53,6 @@ pub fn finish(world: &mut World) {
     panic!("these moves do not end: {left:?}");
 }
 
-/// The members that are no replicas of a key.
-pub fn others(world: &World, table: TableId, key: &str) -> Vec<NodeId> {
-    let primaries = world.primaries(table, key);
-    world.ids().into_iter().filter(|id| !primaries.contains(id)).collect()
-}
-
 /// What a key holds on a replica; `None` if the key is incomplete there.
 fn live(world: &mut World, id: NodeId, table: TableId, key: &str) -> Option<Vec<Version>> {
     world.stored(id, table, key).map(|set| set.versions().to_vec())
@@ -93,9 +64,9 @@ fn a_seat_moves_to_another_member_and_back_while_clients_write() {
     for policy in POLICIES {
         let (mut world, table) = world(1, policy);
         let keys = neighbours(&world, 60);
-        let vnode = vnode_of(&world, keys[0]);
+        let vnode = world.vnode_of(keys[0]);
         let [first, second, source] = world.primaries(table, keys[0])[..] else { panic!("N is 3") };
-        let learner = others(&world, table, keys[0])[0];
+        let learner = world.outsiders(table, keys[0])[0];
         let (before, during) = keys.split_at(20);
         for key in before {
             world.put(first, table, quorum(key, "v")).expect("all are up");
@@ -171,9 +142,9 @@ fn no_write_is_lost_if_a_node_loses_its_disk_during_a_move() {
         for after_ms in [50, 400, 1_100] {
             let (mut world, table) = world(seed, ConflictPolicy::Latest);
             let keys = neighbours(&world, 20);
-            let vnode = vnode_of(&world, keys[0]);
+            let vnode = world.vnode_of(keys[0]);
             let row = world.primaries(table, keys[0]);
-            let learner = others(&world, table, keys[0])[0];
+            let learner = world.outsiders(table, keys[0])[0];
             for key in &keys {
                 world.put(row[0], table, quorum(key, "v")).expect("all are up");
             }
@@ -206,9 +177,9 @@ fn no_write_is_lost_if_a_node_loses_its_disk_during_a_move() {
 fn a_learner_has_the_floor_of_the_owners_before_it_counts() {
     let (mut world, table) = world(3, ConflictPolicy::Siblings);
     let keys = neighbours(&world, 4);
-    let vnode = vnode_of(&world, keys[0]);
+    let vnode = world.vnode_of(keys[0]);
     let source = world.primaries(table, keys[0])[2];
-    let learner = others(&world, table, keys[0])[0];
+    let learner = world.outsiders(table, keys[0])[0];
     for key in &keys {
         let all = Put { level: Some(Level::All), ..quorum(key, "v") };
         world.put(node(1), table, all).expect("all are up");
@@ -229,8 +200,8 @@ fn a_learner_has_the_floor_of_the_owners_before_it_counts() {
 fn siblings_that_are_too_large_for_a_message_move_too() {
     let (mut world, table) = world(4, ConflictPolicy::Siblings);
     let key = named(0);
-    let (vnode, row) = (vnode_of(&world, key), world.primaries(table, key));
-    let learner = others(&world, table, key)[0];
+    let (vnode, row) = (world.vnode_of(key), world.primaries(table, key));
+    let learner = world.outsiders(table, key)[0];
     let value = |number: usize| number.to_string().repeat(4 << 20);
     let requests: Vec<u64> = (0..6)
         .map(|number| world.send_put(row[number % 3], table, put(key, &value(number))))

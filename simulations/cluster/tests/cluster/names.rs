@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use quoit_core::CoreConfig;
 use quoit_core::enrolment::{EmptyNode, Enrolled, ResumeError, Resumption, Step, resume};
 use quoit_core::handshake::NamedMember;
 use quoit_core::peer::Decided;
-use quoit_core::{CoreConfig, Event};
 use quoit_protocol::members::{ChangeMembers, MembersChange};
 use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_ring::layout::{Plan, Staged, plan};
@@ -220,8 +220,7 @@ fn two_clusters_with_one_secret_do_not_mix() {
     world.run_ms(5_000);
     assert_eq!(world.core(node(3)).incarnation(), None, "no member has answered the stranger");
 
-    let message = Box::new(Decided { record: foreign }).into();
-    world.pass_event(node(1), Event::Peer { from: node(2), request: 0, message });
+    world.tell(node(2), node(1), Box::new(Decided { record: foreign }));
     world.run_ms(1_000);
     assert_eq!((world.record(node(1)), world.record(node(2))), (&own, &own));
 }

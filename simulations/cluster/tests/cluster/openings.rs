@@ -1,35 +1,23 @@
 //! Members and datacenters that join a running cluster, or take the place of others: no acknowledged write is lost.
 
-use std::net::SocketAddr;
-
-use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{AcceptLoss, ClientResponse};
+use quoit_protocol::ClientResponse;
+use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::Staged;
-use quoit_ring::{ConflictPolicy, Level, Member, NodeId, TableId, Zone};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
 use crate::closings::{
-    at_level, begin, change, check_keys, finish, often, read, recover_without, write_keys,
+    at_level, begin, check_keys, finish, often, read, recover_without, write_keys,
 };
-use crate::world::{WEST_AND_EAST, World, named, node, options};
+use crate::removals::by_voters;
+use crate::world::{WEST_AND_EAST, World, member, named, node, options};
 
 /// A cluster with a node in each of these datacenters, and a table with N = 3.
 fn world(seed: u64, datacenters: &[&str], policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::placed(seed, datacenters, 8, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::placed(seed, datacenters, 8, often).and_table(options(policy))
 }
 
 fn joins(members: &[(u64, &str)]) -> Vec<Staged> {
-    let join = |(id, datacenter): &(u64, &str)| {
-        Staged::Join(Member {
-            id: node(*id),
-            address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
-            zone: Zone { datacenter: (*datacenter).to_owned(), rack: format!("r{id}") },
-            capacity: 1,
-        })
-    };
-    members.iter().map(join).collect()
+    members.iter().map(|(id, datacenter)| Staged::Join(member(node(*id), datacenter))).collect()
 }
 
 /// Starts a plan with which these members join and others go, and then the nodes that join.
@@ -46,8 +34,7 @@ fn widths(world: &World, at: u64) -> Vec<usize> {
 /// An operator accepts what is lost with dead owners.
 fn accept_losses(world: &mut World, nodes: &[u64]) {
     for id in nodes {
-        let request = world.send(node(*id), AcceptLoss { vnode: None });
-        assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+        world.accept_loss(node(*id));
     }
 }
 
@@ -85,7 +72,7 @@ fn a_datacenter_that_was_added_half_way_is_completed_or_leaves_again() {
         world.run_until("some seats are open", |world| {
             widths(world, 1).into_iter().any(|width| width > 3)
         });
-        change(&mut world, 1, MembersChange::Cancel);
+        world.change_members(node(1), MembersChange::Cancel);
         world.run_ms(5_000);
         assert!(
             widths(&world, 1).into_iter().any(|width| width < 6),
@@ -209,9 +196,7 @@ fn another_datacenter_takes_the_place_of_one_that_has_burnt_with_most_voters() {
     let (mut world, table) = world(6, &WEST_AND_EAST, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 40, Level::EachQuorum);
     world.run_ms(5_000);
-    let western = world.record(node(1)).voters.iter().filter(|voter| voter.0 <= 3).count();
-    let (west, east) = ([1, 2, 3], [4, 5, 6]);
-    let (lost, left) = if western > 2 { (west, east) } else { (east, west) };
+    let (lost, left) = by_voters(&world);
     lost.into_iter().for_each(|id| world.wipe(node(id)));
     world.run_ms(2_000);
     recover_without(&mut world, &lost, &left);
@@ -230,9 +215,8 @@ fn members_do_not_leave_the_first_datacenter_too_small_while_the_second_one_join
     let (mut world, _) = world(20, &["west"; 3], ConflictPolicy::Latest);
     let mut staged = joins(&[(4, "east"), (5, "east"), (6, "east")]);
     staged.extend([2, 3].map(node).map(Staged::Leave));
-    let change = ChangeMembers { change: MembersChange::Stage(staged), deadline_ms: 10_000 };
-    let request = world.send(node(1), change);
-    let ClientResponse::Failure(failure) = world.wait(request) else { panic!("it was staged") };
+    let answer = world.try_change_members(node(1), MembersChange::Stage(staged));
+    let ClientResponse::Failure(failure) = answer else { panic!("it was staged") };
     assert!(format!("{failure:?}").contains("would stay in datacenter west"), "{failure:?}");
     world.end();
 }
@@ -250,7 +234,7 @@ fn the_first_of_three_datacenters_gives_up_its_majority_of_the_voters() {
         world.record(node(6)).voters.iter().filter(|voter| voter.0 <= 5).count() == 3
     });
     (1..=5).for_each(|id| world.crash(node(id), false));
-    change(&mut world, 6, MembersChange::Stage(joins(&[(10, "east")])));
+    world.change_members(node(6), MembersChange::Stage(joins(&[(10, "east")])));
 }
 
 #[test]

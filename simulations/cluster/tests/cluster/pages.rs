@@ -4,16 +4,21 @@ mod directions;
 
 use bytes::Bytes;
 use quoit_protocol::{ClientResponse, FailureCode, Key, Scan};
-use quoit_ring::{ConflictPolicy, Level, TableId};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
 use crate::world::{Put, World, delete, node, options, put};
 
-fn put_item(world: &mut World, table: TableId, sort: u8, bytes: usize, one: u64) {
-    let mut write = world.write(node(one), table, put("p", &"x".repeat(bytes)));
+/// Writes an item, and returns the context that covers it.
+fn write_item(world: &mut World, at: NodeId, table: TableId, sort: u8, put: Put) -> Bytes {
+    let mut write = world.write(at, table, put);
     write.key.sort = Bytes::copy_from_slice(&[sort]);
-    write.head.level = Some(Level::One);
-    let request = world.send(node(one), write);
-    world.written(request).expect("one is enough");
+    let request = world.send(at, write);
+    world.written(request).expect("enough replicas are up").context
+}
+
+fn put_item(world: &mut World, table: TableId, sort: u8, bytes: usize, one: u64) {
+    let put = Put { level: Some(Level::One), ..put("p", &"x".repeat(bytes)) };
+    write_item(world, node(one), table, sort, put);
 }
 
 fn scan_all(world: &mut World, table: TableId, limit: u32) -> Vec<u8> {
@@ -69,10 +74,7 @@ fn a_scan_returns_every_item_once_for_any_page_size() {
     world.isolate(node(3));
     world.run_ms(10);
     for sort in 0..25 {
-        let mut write = world.write(node(1), table, put("p", "v"));
-        write.key.sort = Bytes::copy_from_slice(&[sort]);
-        let request = world.send(node(1), write);
-        world.written(request).expect("a quorum is up");
+        write_item(&mut world, node(1), table, sort, put("p", "v"));
     }
     world.recover_all();
     world.run_ms(100);
@@ -88,10 +90,7 @@ fn a_page_reaches_the_first_item_after_many_deleted_ones() {
     for sort in 0..=250 {
         put_item(&mut world, table, sort, 1, 1);
         if sort < 250 {
-            let mut write = world.write(node(1), table, delete("p"));
-            write.key.sort = Bytes::copy_from_slice(&[sort]);
-            let request = world.send(node(1), write);
-            world.written(request).expect("all are up");
+            write_item(&mut world, node(1), table, sort, delete("p"));
         }
     }
     for (from, sorts, limit) in [(0, vec![250], 1), (0, vec![250], 9), (250, vec![250], 1)] {
@@ -135,8 +134,7 @@ fn a_range_that_ends_before_it_begins_is_refused() {
         let head = world.head(node(1), table, b"p");
         let (partition, from) = (Bytes::from_static(b"p"), Bytes::from_static(from));
         let to = Some(Bytes::from_static(to));
-        let request = world.send(node(1), Scan { head, partition, from, to, limit: 5 });
-        world.wait(request)
+        world.ask(node(1), Scan { head, partition, from, to, limit: 5 })
     };
     let ClientResponse::Failure(failure) = scan(&mut world, b"b", b"a") else {
         panic!("backwards")
@@ -154,8 +152,7 @@ fn scans_succeed_although_one_replica_is_full_or_lost() {
         world.run_ms(10);
         let big = "x".repeat(300_000);
         world.put(node(1), table, put("p", &big)).expect("a quorum is up");
-        let disk = world.machine(node(3)).stores[0].disk.clone();
-        disk.limit(Some(disk.used_bytes()));
+        world.fill_disk(node(3));
         world.recover_all();
         world.run_ms(1_000);
         // One of the two replicas that are read is full, so the third must take the repaired row.

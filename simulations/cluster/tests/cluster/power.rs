@@ -1,23 +1,17 @@
 //! Power failures of nodes with the durability `periodic`: a replica counts only after it has got back the acknowledged
 //! writes that it has lost.
 
-use quoit_core::CoreConfig;
 use quoit_ring::{ConflictPolicy, Level, TableId};
 use quoit_storage::store::Durability;
 
-use crate::world::{Put, World, node, options, put};
+use crate::world::{Put, World, node, options, put, repair_often};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
-
 /// Three nodes with two durable tables. All later writes stay unsynced.
 fn world(seed: u64) -> (World, TableId, TableId) {
-    let mut world = World::with(seed, 3, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::with(seed, 3, repair_often).and_table(options(ConflictPolicy::Latest));
     let one = quoit_ring::TableOptions { replication: 1, ..options(ConflictPolicy::Latest) };
     let alone = world.table("alone", one);
     for id in world.ids() {

@@ -8,15 +8,14 @@ use quoit_protocol::{ClientResponse, WriteId, value_checksum};
 use quoit_ring::{ConflictPolicy, NodeId, TableId};
 use quoit_storage::store::Durability;
 
-use crate::world::{World, key, node, options, put};
+use crate::world::{World, key, node, options, put, repair_often};
 
 const KEY: &str = "k";
 
 /// Three nodes with the durability `periodic`, and a `register` table.
 fn world(seed: u64) -> (World, TableId) {
-    let mut world = World::with(seed, 3, |config| config.repair_interval_ms = 2_000);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
+    let (mut world, table) =
+        World::with(seed, 3, repair_often).and_table(options(ConflictPolicy::Register));
     for id in world.ids() {
         world.crash(id, false);
         world.machine_mut(id).layout.store.durability = Durability::Periodic;
@@ -58,8 +57,7 @@ fn accept_at_one_replica(world: &mut World, at: NodeId, change: &ChangeKey) {
 
 /// Repeats a change, and returns whether it is done.
 fn is_done(world: &mut World, at: NodeId, change: &ChangeKey) -> bool {
-    let request = world.send(at, Box::new(ChangeKey { is_repeated: true, ..change.clone() }));
-    match world.wait(request) {
+    match world.ask(at, Box::new(ChangeKey { is_repeated: true, ..change.clone() })) {
         ClientResponse::Changed(changed) => changed.is_done,
         other => panic!("a majority is up: {other:?}"),
     }
@@ -72,10 +70,7 @@ fn is_done(world: &mut World, at: NodeId, change: &ChangeKey) -> bool {
 fn a_condition_has_one_winner_although_a_replica_loses_its_power() {
     for seed in 0..4 {
         let (mut world, table) = world(seed);
-        let record = world.record(node(1));
-        let token = record.token(KEY.as_bytes());
-        let nodes: Vec<_> =
-            record.register_coordinators(record.vnodes.vnode_of(token), 3, token).collect();
+        let nodes = world.coordinators(table, KEY.as_bytes());
         let [one, two, third] = nodes[..] else { panic!("N is 3") };
         let [first, second] = [1, 2].map(|number| creation(&mut world, table, number));
         accept_at_one_replica(&mut world, one, &first);

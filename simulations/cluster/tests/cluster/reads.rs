@@ -137,8 +137,7 @@ fn the_others_are_repaired_with_what_a_late_replica_holds() {
     world.pause(node(2), 50);
     world.pause(node(3), 60);
     world.run_ms(1);
-    let request = world.send_get(node(1), table, "k", Level::Quorum);
-    let first = values(&world.got(request).expect("a quorum is up"));
+    let first = values(&world.get_at(node(1), table, "k", Level::Quorum).expect("a quorum is up"));
     world.run_ms(1_000);
     for id in world.ids() {
         assert!(
@@ -159,8 +158,7 @@ fn reads_succeed_although_one_replica_is_full() {
             world.run_ms(10);
             let big = "x".repeat(300_000);
             world.put(node(1), table, put("k", &big)).expect("a quorum is up");
-            let disk = world.machine(node(3)).stores[0].disk.clone();
-            disk.limit(Some(disk.used_bytes()));
+            world.fill_disk(node(3));
             world.recover_all();
             world.run_ms(2_000);
             for id in world.ids() {

@@ -128,33 +128,28 @@ fn the_outcome_of_a_change_without_a_majority_is_unknown() {
 fn a_table_is_created_once_and_dropped_once() {
     let mut world = World::new(1, 3);
     world.form();
-    let ask = |world: &mut World, change| {
-        let request = world.send(node(2), change);
-        world.wait(request)
-    };
-    assert!(matches!(ask(&mut world, create("a")), ClientResponse::Record(_)));
+    assert!(matches!(world.ask(node(2), create("a")), ClientResponse::Record(_)));
     let epoch = world.core(node(2)).epoch();
-    assert!(matches!(ask(&mut world, create("a")), ClientResponse::Record(_)));
+    assert!(matches!(world.ask(node(2), create("a")), ClientResponse::Record(_)));
     assert_eq!(world.core(node(2)).epoch(), epoch, "it was there already");
     let other =
         TableChange::Create { name: "a".into(), options: options(ConflictPolicy::Siblings) };
     let other = ChangeTables { change: other, deadline_ms: 1_000 };
-    let ClientResponse::Failure(failure) = ask(&mut world, other) else { panic!("it differs") };
+    let ClientResponse::Failure(failure) = world.ask(node(2), other) else { panic!("it differs") };
     assert_eq!(failure.code, FailureCode::Invalid);
     let id = world.record(node(2)).table("a").expect("it is there").id;
-    assert!(matches!(ask(&mut world, drop_table("a")), ClientResponse::Record(_)));
-    let ClientResponse::Failure(failure) = ask(&mut world, drop_table("a")) else {
+    assert!(matches!(world.ask(node(2), drop_table("a")), ClientResponse::Record(_)));
+    let ClientResponse::Failure(failure) = world.ask(node(2), drop_table("a")) else {
         panic!("it is gone")
     };
     assert_eq!(failure.code, FailureCode::UnknownTable);
-    assert!(matches!(ask(&mut world, create("a")), ClientResponse::Record(_)));
+    assert!(matches!(world.ask(node(2), create("a")), ClientResponse::Record(_)));
     assert_ne!(world.record(node(2)).table("a").expect("a new one").id, id, "ids are used once");
 }
 
 /// Makes a change and waits until it is done.
 fn change(world: &mut World, at: NodeId, change: ChangeTables) {
-    let request = world.send(at, change);
-    assert!(matches!(world.wait(request), ClientResponse::Record(_)), "it is done");
+    assert!(matches!(world.ask(at, change), ClientResponse::Record(_)), "it is done");
 }
 
 #[test]
@@ -219,12 +214,11 @@ fn a_voter_with_a_full_disk_votes_again_once_there_is_space() {
     let mut world = World::new(3, 3);
     world.form();
     world.crash(node(3), false);
-    let disk = world.machine(node(2)).stores[0].disk.clone();
-    disk.limit(Some(disk.used_bytes()));
+    world.fill_disk(node(2));
     let request = world.send(node(1), create("a"));
     world.run_ms(3_000);
     assert_eq!(world.answer(request), None, "one vote of three is no majority");
-    disk.limit(None);
+    world.free_disk(node(2));
     assert!(matches!(world.wait(request), ClientResponse::Record(_)));
 }
 
@@ -255,7 +249,6 @@ fn a_record_is_decided_although_the_voters_are_too_distant_for_the_first_attempt
     world.run_ms(2_000);
     // A round trip takes 1.2 s, and the first attempt has 1 s.
     world.move_away(node(1), 600_000);
-    let request = world.send(node(1), create("t"));
-    let answer = world.wait(request);
+    let answer = world.ask(node(1), create("t"));
     assert!(matches!(answer, ClientResponse::Record(_)), "{answer:?}");
 }

@@ -1,29 +1,17 @@
 //! Refilling: a replica that has lost writes counts again only after it has merged the data of enough other replicas.
 
-use quoit_core::CoreConfig;
-use quoit_protocol::{AcceptLoss, AskStatus, ClientResponse};
 use quoit_ring::{ConflictPolicy, Level, TableId, TableOptions};
 
-use crate::world::{Put, World, node, options, put, values};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
+use crate::world::{POLICIES, Put, World, node, options, put, repair_often, values};
 
 fn world(seed: u64, options: TableOptions) -> (World, TableId) {
-    let mut world = World::with(seed, 3, often);
-    world.form();
-    let table = world.table("t", options);
-    (world, table)
+    World::with(seed, 3, repair_often).and_table(options)
 }
 
 /// Restarts a node with a store that has lost an unknown set of writes.
 fn lose(world: &mut World, id: u64) {
     world.distrust(node(id));
-    world.crash(node(id), true);
-    world.start(node(id));
+    world.restart(node(id), true);
     assert_eq!(world.distrusted(node(id)), 8);
 }
 
@@ -85,8 +73,7 @@ fn a_refill_from_one_replica_is_not_enough_if_two_acknowledge_writes() {
         lose(&mut world, 3);
         world.run_ms(30_000);
         assert_eq!(world.distrusted(node(3)), 8, "node 1 alone does not know what was lost");
-        let request = world.send_get(node(3), table, "k", Level::One);
-        let got = world.got(request);
+        let got = world.get_at(node(3), table, "k", Level::One);
         assert!(got.is_err() || got.is_ok_and(|got| got.answered == 1));
         world.recover_all();
         world.run_ms(20_000);
@@ -99,10 +86,8 @@ fn a_refill_from_one_replica_is_not_enough_if_two_acknowledge_writes() {
 /// Even if all replicas must acknowledge a write, a quorum read may return a value that only a majority has.
 #[test]
 fn quorum_reads_do_not_go_back_after_a_refill() {
-    let mut world = World::with(3, 5, often);
-    world.form();
     let all = TableOptions { write_level: Level::All, ..options(ConflictPolicy::Latest) };
-    let table = world.table("t", all);
+    let (mut world, table) = World::with(3, 5, repair_often).and_table(all);
     world.put(node(1), table, put("k", "old")).expect("all are up");
     let [behind, ahead, lost] = world.primaries(table, "k")[..] else { panic!("three replicas") };
     world.pause(behind, 60_000);
@@ -115,8 +100,7 @@ fn quorum_reads_do_not_go_back_after_a_refill() {
     world.start(behind);
     world.start(lost);
     world.run_ms(20_000);
-    let request = world.send_get(behind, table, "k", Level::Quorum);
-    let got = world.got(request).map(|got| values(&got));
+    let got = world.get_at(behind, table, "k", Level::Quorum).map(|got| values(&got));
     assert!(got.is_err(), "only one that missed it counts: {got:?}");
     world.recover_all();
     world.run_ms(20_000);
@@ -154,13 +138,11 @@ fn a_table_without_other_replicas_does_not_delay_the_refill_of_other_tables() {
         world.put(node(2), alone, put(key, "v")).expect_err("no replica knows the key");
     }
     world.recover_all();
-    let request = world.send(node(3), AskStatus {});
-    let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
+    let status = world.status(node(3));
     let problems = status.problems.join("; ");
     let expected = "such as alone, wait for `quoit repair accept-loss --node n3 --all`";
     assert!(problems.contains(expected), "{problems}");
-    let request = world.send(node(3), AcceptLoss { vnode: None });
-    assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+    world.accept_loss(node(3));
     world.run_ms(1_000);
     for key in only_here {
         world.put(node(2), alone, put(key, "v")).expect("the loss was accepted");
@@ -194,8 +176,7 @@ fn a_table_without_other_replicas_distrusts_only_the_lost_keys() {
     assert_eq!(world.read(holder, alone, kept), ["v"]);
     world.put(holder, alone, put(new, "v")).expect("nothing was lost there");
     assert_eq!(world.read(holder, alone, new), ["v"]);
-    let request = world.send(holder, AcceptLoss { vnode: None });
-    assert!(matches!(world.wait(request), ClientResponse::Status(_)));
+    world.accept_loss(holder);
     world.run_ms(1_000);
     world.put(holder, alone, put(lost, "v")).expect("the loss was accepted");
     world.end();

@@ -6,20 +6,15 @@ mod rebuilds;
 mod rivals;
 
 use bytes::Bytes;
-use quoit_core::CoreConfig;
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
-use quoit_protocol::{AcceptLoss, ClientResponse, FailureCode, WriteId, value_checksum};
+use quoit_protocol::{ClientResponse, FailureCode, WriteId, value_checksum};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions};
 
-use crate::membership::{finish, move_seat, neighbours, others, vnode_of};
-use crate::world::{Put, World, key, named, node, options, put};
+use crate::membership::{finish, move_seat, neighbours};
+use crate::world::{Put, World, key, named, node, options, put, repair_often};
 
 /// How often a client sends a change whose outcome is unknown.
 const ATTEMPTS: usize = 100;
-
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
 
 /// A cluster with a `register` table, and its client.
 struct Client {
@@ -38,7 +33,7 @@ impl Client {
 
     /// A client of a table with this N.
     fn with_replicas(seed: u64, nodes: u64, replication: u8) -> Self {
-        Self::of(World::with(seed, nodes, often), replication)
+        Self::of(World::with(seed, nodes, repair_often), replication)
     }
 
     /// A client of a new table with this N in a cluster that has just started.
@@ -59,11 +54,7 @@ impl Client {
 
     /// The nodes that may coordinate a key with N = 3, the preferred one first.
     fn coordinators(&self, name: &str) -> [NodeId; 3] {
-        let record = self.world.record(node(1));
-        let token = record.token(name.as_bytes());
-        let nodes: Vec<_> =
-            record.register_coordinators(record.vnodes.vnode_of(token), 3, token).collect();
-        nodes.try_into().expect("N is 3")
+        self.world.coordinators(self.table, name.as_bytes()).try_into().expect("N is 3")
     }
 
     fn put(&self, name: &str, value: &str) -> KeyAction {
@@ -381,8 +372,7 @@ fn check_rivals(fail: fn(&mut World, NodeId)) {
 #[ignore = "slow: .ci/run scenarios"]
 fn a_replica_keeps_its_promises_when_it_restarts() {
     check_rivals(|world, third| {
-        world.crash(third, true);
-        world.start(third);
+        world.restart(third, true);
     });
 }
 
@@ -449,8 +439,7 @@ fn two_replicas_have_copied_the_third_one_before_an_operator_accepts_their_loss(
         assert_eq!(client.world.stored(id, table, "k"), None, "{id} waits for the operator");
     }
     for id in [one, two] {
-        let request = client.world.send(id, AcceptLoss { vnode: None });
-        assert!(matches!(client.world.wait(request), ClientResponse::Status(_)));
+        client.world.accept_loss(id);
     }
     client.world.run_ms(100);
     for id in [one, two] {
@@ -465,8 +454,8 @@ fn two_replicas_have_copied_the_third_one_before_an_operator_accepts_their_loss(
 fn a_replica_moves_although_clients_ask_for_held_locks_all_the_time() {
     let mut client = Client::new(1, 4);
     let names = neighbours(&client.world, 3);
-    let vnode = vnode_of(&client.world, names[0]);
-    let learner = others(&client.world, client.table, names[0])[0];
+    let vnode = client.world.vnode_of(names[0]);
+    let learner = client.world.outsiders(client.table, names[0])[0];
     move_seat(&mut client.world, vnode, learner);
     let mut requests = Vec::new();
     for holder in 0..60_000 {
@@ -497,8 +486,8 @@ fn changes_are_exact_while_a_replica_moves_to_another_node() {
     for seed in 0..4 {
         let mut client = Client::new(seed, 4);
         let names = neighbours(&client.world, 3);
-        let vnode = vnode_of(&client.world, names[0]);
-        let learner = others(&client.world, client.table, names[0])[0];
+        let vnode = client.world.vnode_of(names[0]);
+        let learner = client.world.outsiders(client.table, names[0])[0];
         for name in &names {
             let first = client.put(name, "0");
             assert!(client.make(name, KeyCondition::Absent, first));

@@ -8,9 +8,8 @@ use crate::world::{Put, WEST_AND_EAST, World, node, options, put};
 
 /// Nodes 1 to 3 are in `west`, and 4 to 6 in `east`. All of them are replicas of each key.
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::placed(seed, &WEST_AND_EAST, 8, |_| {});
-    world.form();
-    let table = world.table("t", options(policy));
+    let (mut world, table) =
+        World::placed(seed, &WEST_AND_EAST, 8, |_| {}).and_table(options(policy));
     world.run_ms(100);
     world.seen = Some(Vec::new());
     (world, table)

@@ -1,39 +1,29 @@
 //! Members that are declared dead: their plans end, whatever the tables are, and they take no write if they come back.
 
-use std::net::SocketAddr;
-
 use quoit_core::{CoreConfig, Event};
 use quoit_protocol::members::MembersChange;
-use quoit_protocol::{AcceptLoss, ChangeTables, ClientResponse, TableChange};
+use quoit_protocol::{AcceptLoss, ClientResponse, TableChange};
 use quoit_ring::layout::Staged;
-use quoit_ring::{ConflictPolicy, Level, Member, TableId, TableOptions, Zone};
+use quoit_ring::{ConflictPolicy, Level, TableId, TableOptions};
 use quoit_storage::store::Durability;
 
-use crate::closings::{at_level, begin, change, finish, often, read, write_keys};
-use crate::world::{WEST_AND_EAST, World, named, node, options, put};
+use crate::closings::{at_level, begin, finish, often, read, write_keys};
+use crate::world::{WEST_AND_EAST, World, member, named, node, options, put, repair_often};
 
 /// Starts a plan with which these members join, and then their nodes.
 pub fn begin_joining(world: &mut World, ids: impl Iterator<Item = u64> + Clone, datacenter: &str) {
-    let member = |id: u64| Member {
-        id: node(id),
-        address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
-        zone: Zone { datacenter: datacenter.to_owned(), rack: format!("r{id}") },
-        capacity: 1,
-    };
-    begin(world, 1, ids.clone().map(member).map(Staged::Join).collect());
+    begin(world, 1, ids.clone().map(|id| Staged::Join(member(node(id), datacenter))).collect());
     ids.for_each(|id| world.add(node(id), node(1)));
 }
 
 pub fn accept_losses(world: &mut World, nodes: &[u64]) {
     for id in nodes {
-        let request = world.send(node(*id), AcceptLoss { vnode: None });
-        world.wait(request);
+        world.ask(node(*id), AcceptLoss { vnode: None });
     }
 }
 
 fn restart(world: &mut World, id: u64) {
-    world.crash(node(id), false);
-    world.start(node(id));
+    world.restart(node(id), false);
     world.run_ms(3_000);
 }
 
@@ -55,9 +45,8 @@ pub fn by_voters(world: &World) -> ([u64; 3], [u64; 3]) {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_lost_datacenter_is_removed_although_a_replica_lags_in_a_register_table() {
-    let mut world = World::placed(3, &WEST_AND_EAST, 8, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
+    let (mut world, table) =
+        World::placed(3, &WEST_AND_EAST, 8, often).and_table(options(ConflictPolicy::Register));
     let (left, lost) = by_voters(&world);
     world.crash(node(left[2]), false);
     world.run_ms(100);
@@ -78,9 +67,7 @@ fn a_lost_datacenter_is_removed_although_a_replica_lags_in_a_register_table() {
 /// A table with N = 1 and 100 keys. n4 has joined, was lost, and is being removed. After a restart, the former owners do not
 /// know that n4 had all their keys.
 fn with_keys_at_former_owners() -> (World, TableId) {
-    let mut world = World::sized(6, 3, 16, |config| config.repair_interval_ms = 2_000);
-    world.form();
-    let table = world.table("t", single());
+    let (mut world, table) = World::sized(6, 3, 16, repair_often).and_table(single());
     world.table("wider", options(ConflictPolicy::Latest));
     write_keys(&mut world, 1, table, 100, Level::One);
     begin_joining(&mut world, 4..=4, "d");
@@ -113,7 +100,7 @@ fn a_former_owner_gets_a_virtual_node_back_from_a_removed_member() {
 #[ignore = "slow: .ci/run scenarios"]
 fn a_former_owner_keeps_the_only_copy_if_its_move_is_cancelled() {
     let (mut world, table) = with_keys_at_former_owners();
-    change(&mut world, 1, MembersChange::Cancel);
+    world.change_members(node(1), MembersChange::Cancel);
     world.run_ms(60_000);
     begin(&mut world, 1, vec![Staged::Remove(node(4))]);
     world.run_ms(5_000);
@@ -124,8 +111,7 @@ fn a_former_owner_keeps_the_only_copy_if_its_move_is_cancelled() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_datacenter_that_was_leaving_gets_its_seats_back_when_the_other_one_is_lost() {
-    let mut world =
-        World::placed(2, &WEST_AND_EAST, 128, |config| config.repair_interval_ms = 2_000);
+    let mut world = World::placed(2, &WEST_AND_EAST, 128, repair_often);
     world.form();
     let table = world.table("t", options(ConflictPolicy::Latest));
     let keys = write_keys(&mut world, 1, table, 60, Level::All);
@@ -135,7 +121,7 @@ fn a_datacenter_that_was_leaving_gets_its_seats_back_when_the_other_one_is_lost(
         world.record(node(left[0])).owners.iter().any(|row| row.len() == 3)
     });
     lost.into_iter().for_each(|id| world.wipe(node(id)));
-    change(&mut world, left[0], MembersChange::Cancel);
+    world.change_members(node(left[0]), MembersChange::Cancel);
     left.into_iter().for_each(|id| restart(&mut world, id));
     world.run_ms(12_000);
     begin(&mut world, left[0], lost.map(node).map(Staged::Remove).to_vec());
@@ -172,8 +158,7 @@ fn held_writes_reach_the_owners_in_a_table_with_a_number_for_each_datacenter() {
             options: TableOptions { sloppy: true, write_level, ..options(ConflictPolicy::Latest) },
             datacenters: vec![("east".to_owned(), 1), ("west".to_owned(), 2)],
         };
-        let request = world.send(node(2), ChangeTables { change, deadline_ms: 10_000 });
-        assert!(matches!(world.wait(request), ClientResponse::Record(_)));
+        world.change_tables(node(2), change);
         world.run_ms(2_000);
         let table = world.record(node(2)).table("t").expect("it was created").id;
         world.wipe(node(1));
@@ -196,9 +181,7 @@ fn held_writes_reach_the_owners_in_a_table_with_a_number_for_each_datacenter() {
 /// Four members and a table with N = 1, which holds 40 keys. n4 is down and was removed, and its moves wait for an accepted
 /// loss.
 pub fn with_removed_member() -> (World, TableId) {
-    let mut world = World::sized(4, 4, 16, often);
-    world.form();
-    let table = world.table("t", single());
+    let (mut world, table) = World::sized(4, 4, 16, often).and_table(single());
     write_keys(&mut world, 1, table, 40, Level::One);
     world.crash(node(4), false);
     world.run_ms(1_000);
@@ -231,8 +214,7 @@ fn a_removed_member_refuses_to_accept_a_loss() {
     world.run_ms(5_000);
     let distrusted = world.distrusted(node(4));
     assert!(distrusted > 0);
-    let request = world.send(node(4), AcceptLoss { vnode: None });
-    let answer = world.wait(request);
+    let answer = world.ask(node(4), AcceptLoss { vnode: None });
     let ClientResponse::Failure(failure) = answer else { panic!("{answer:?}") };
     assert!(failure.message.contains("was removed"), "{failure:?}");
     world.run_ms(1_000);
@@ -256,7 +238,7 @@ fn a_removed_member_that_starts_again_acknowledges_no_write() {
     let problems = world.core(node(4)).problems();
     assert!(problems.iter().any(|it| it.contains("quoit cancel")), "{problems:?}");
     // The operator keeps the member after all.
-    change(&mut world, 1, MembersChange::Cancel);
+    world.change_members(node(1), MembersChange::Cancel);
     world.run_ms(2_000);
     assert_eq!(world.core(node(4)).problems(), [""; 0]);
     assert_eq!(read(&mut world, 1, table, name, Level::One), ["v"]);
@@ -266,9 +248,8 @@ fn a_removed_member_that_starts_again_acknowledges_no_write() {
 
 #[test]
 fn a_learner_that_only_gossip_calls_dead_keeps_its_joint_configurations() {
-    let mut world = World::sized(1, 3, 8, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::sized(1, 3, 8, often).and_table(options(ConflictPolicy::Latest));
     write_keys(&mut world, 1, table, 20, Level::All);
     begin_joining(&mut world, 4..=4, "d");
     (1..=3).for_each(|id| world.pass_event(node(id), Event::SeemsDead { node: node(4) }));

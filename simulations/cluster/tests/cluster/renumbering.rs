@@ -1,7 +1,6 @@
 //! Requests while the configuration numbers of virtual nodes change at random. The owners stay the same, so every
 //! request must succeed in the end, and every write must be performed once.
 
-use quoit_core::Event;
 use quoit_core::peer::Decided;
 use quoit_ring::layout::Layout;
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId};
@@ -13,8 +12,7 @@ const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k",
 /// Passes a version of the record to a node, as if it had been decided.
 fn tell(world: &mut World, to: NodeId, record: &ClusterRecord) {
     let from = node(1 + to.0 % 3);
-    let message = Box::new(Decided { record: record.clone() }).into();
-    world.pass_event(to, Event::Peer { from, request: 0, message });
+    world.tell(from, to, Box::new(Decided { record: record.clone() }));
 }
 
 /// Lets all nodes follow the first version with a layout. As in a real cluster, it stages a change and leaves the

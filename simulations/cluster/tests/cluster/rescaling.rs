@@ -1,13 +1,13 @@
 //! Changes of a table's N in a running cluster: no acknowledged write is lost, and nothing is left behind.
 
 use quoit_core::CoreConfig;
-use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
+use quoit_protocol::members::MembersChange;
+use quoit_protocol::{ClientResponse, TableChange};
 use quoit_ring::layout::{Stage, Staged};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex};
 use quoit_storage::digest::leaves_of;
 
-use crate::closings::{at_level, begin, change, finish, often, read, write_keys};
+use crate::closings::{at_level, begin, finish, often, read, write_keys};
 use crate::world::{WEST_AND_EAST, World, node, options};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
@@ -23,11 +23,6 @@ fn without_repair(config: &mut CoreConfig) {
 
 fn with_replicas(replication: u8, policy: ConflictPolicy) -> TableOptions {
     TableOptions { replication, ..options(policy) }
-}
-
-fn start(world: &mut World, table: TableId, replicas: u8) {
-    change(world, 1, MembersChange::StageReplicas(table, replicas.into()));
-    change(world, 1, MembersChange::Rescale(vec![(table, replicas.into())]));
 }
 
 fn stage(world: &World, at: NodeId) -> Option<Stage> {
@@ -90,14 +85,12 @@ fn check_stores(world: &mut World, table: TableId, keys: &[&str]) {
 #[ignore = "slow: .ci/run scenarios"]
 fn a_table_goes_from_three_replicas_to_five_and_back_beside_other_tables() {
     for (seed, policy) in (1..).zip(POLICIES) {
-        let mut world = World::sized(seed, 6, 4, often);
-        world.form();
-        let table = world.table("t", options(policy));
+        let (mut world, table) = World::sized(seed, 6, 4, often).and_table(options(policy));
         let others = [3, 5].map(|n| world.table(&format!("n{n}"), with_replicas(n, policy)));
         let keys = write_keys(&mut world, 1, table, 20, Level::All);
         others.iter().for_each(|other| drop(write_keys(&mut world, 2, *other, 20, Level::All)));
-        for replicas in [5, 3] {
-            start(&mut world, table, replicas);
+        for replicas in [5_u8, 3] {
+            world.rescale(table, replicas);
             while stage(&world, node(1)).is_some() {
                 for table in [table, others[0], others[1]] {
                     assert_eq!(read(&mut world, 2, table, keys[0], Level::All), ["v"]);
@@ -116,10 +109,9 @@ fn a_table_goes_from_three_replicas_to_five_and_back_beside_other_tables() {
 
 #[test]
 fn a_write_during_the_joint_configuration_reaches_the_new_replica() {
-    let mut world = World::sized(1, 3, 1, without_repair);
-    world.form();
-    let table = world.table("t", with_replicas(2, ConflictPolicy::Latest));
-    start(&mut world, table, 3);
+    let (mut world, table) =
+        World::sized(1, 3, 1, without_repair).and_table(with_replicas(2, ConflictPolicy::Latest));
+    world.rescale(table, 3);
     world.run_until("the step begins", |world| {
         world.ids().into_iter().all(|id| world.record(id).is_joint(VNODE))
     });
@@ -134,11 +126,10 @@ fn a_write_during_the_joint_configuration_reaches_the_new_replica() {
 
 #[test]
 fn a_new_replica_counts_only_once_it_has_the_keys() {
-    let mut world = World::sized(1, 3, 1, without_repair);
-    world.form();
-    let table = world.table("t", with_replicas(2, ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::sized(1, 3, 1, without_repair).and_table(with_replicas(2, ConflictPolicy::Latest));
     world.put(node(1), table, at_level("k", Level::All)).expect("all are up");
-    start(&mut world, table, 3);
+    world.rescale(table, 3);
     let learner = row(&world)[2];
     world.run_until("the step begins", |world| world.record(learner).is_joint(VNODE));
     assert_eq!(world.stored(learner, table, "absent"), None, "it cannot know yet");
@@ -151,16 +142,15 @@ fn a_new_replica_counts_only_once_it_has_the_keys() {
 #[ignore = "slow: .ci/run scenarios"]
 fn the_replicas_that_stay_get_what_only_the_others_had() {
     for policy in POLICIES {
-        let mut world = World::sized(2, 5, 1, without_repair);
-        world.form();
-        let table = world.table("t", with_replicas(5, policy));
+        let (mut world, table) =
+            World::sized(2, 5, 1, without_repair).and_table(with_replicas(5, policy));
         let row = row(&world);
         row[1..3].iter().for_each(|id| world.isolate(*id));
         world.put(row[4], table, at_level("k", Level::Quorum)).expect("three of five");
         world.recover_all();
         world.run_ms(3_000);
         assert!(!has(&mut world, row[1], table, "k"));
-        start(&mut world, table, 3);
+        world.rescale(table, 3);
         wait_for_end(&mut world);
         world.crash(row[0], false);
         world.run_ms(10);
@@ -171,17 +161,16 @@ fn the_replicas_that_stay_get_what_only_the_others_had() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
-    let mut world = World::sized(3, 5, 1, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::sized(3, 5, 1, often).and_table(options(ConflictPolicy::Latest));
     world.table("pairs", with_replicas(2, ConflictPolicy::Latest));
     world.put(node(1), table, at_level("k", Level::All)).expect("all are up");
     let row = row(&world);
     let is_spare = |id: &NodeId| !row[..3].contains(id) && *id != node(1);
     let late = world.ids().into_iter().rfind(is_spare).expect("two are no replicas");
-    change(&mut world, 1, MembersChange::StageReplicas(table, 4.into()));
+    world.change_members(node(1), MembersChange::StageReplicas(table, 4.into()));
     world.crash(late, false);
-    change(&mut world, 1, MembersChange::Rescale(vec![(table, 4.into())]));
+    world.change_members(node(1), MembersChange::Rescale(vec![(table, 4.into())]));
     world.run_ms(3_000);
     // The first owner refills the table of pairs, but cannot refill the other table without the third owner.
     world.wipe(row[0]);
@@ -206,9 +195,8 @@ fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
 
 #[test]
 fn a_learner_that_has_lost_its_disk_refills_its_other_tables_and_then_takes_its_step() {
-    let mut world = World::sized(1, 3, 1, often);
-    world.form();
-    let table = world.table("t", with_replicas(2, ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::sized(1, 3, 1, often).and_table(with_replicas(2, ConflictPolicy::Latest));
     let other = world.table("other", options(ConflictPolicy::Latest));
     for table in [table, other] {
         world.put(node(1), table, at_level("k", Level::All)).expect("all are up");
@@ -218,7 +206,7 @@ fn a_learner_that_has_lost_its_disk_refills_its_other_tables_and_then_takes_its_
     while world.floor(learner, VNODE) == HybridTime::ZERO {
         world.run_ms(10_000);
     }
-    start(&mut world, table, 3);
+    world.rescale(table, 3);
     world.run_until("the steps begin", |world| stage(world, node(1)) == Some(Stage::Stepping));
     world.wipe(learner);
     world.start(learner);
@@ -229,12 +217,11 @@ fn a_learner_that_has_lost_its_disk_refills_its_other_tables_and_then_takes_its_
 
 #[test]
 fn an_older_copy_of_a_disk_is_relabelled_before_it_is_refilled() {
-    let mut world = World::sized(4, 3, 2, often);
-    world.form();
-    let table = world.table("t", with_replicas(2, ConflictPolicy::Siblings));
+    let (mut world, table) =
+        World::sized(4, 3, 2, often).and_table(with_replicas(2, ConflictPolicy::Siblings));
     let keys = write_keys(&mut world, 1, table, 20, Level::All);
     let copy = world.copy(node(2));
-    start(&mut world, table, 3);
+    world.rescale(table, 3);
     wait_for_end(&mut world);
     // Pings tell the peers what the disk has held.
     world.run_ms(3_000);
@@ -249,7 +236,7 @@ fn an_older_copy_of_a_disk_is_relabelled_before_it_is_refilled() {
 fn no_keys_are_rewritten_while_a_disk_is_nearly_full() {
     let (mut world, table) = World::with_table(1, 4, options(ConflictPolicy::Latest));
     world.core_mut(node(2)).set_free_disk(Some(50));
-    start(&mut world, table, 4);
+    world.rescale(table, 4);
     world.run_ms(5_000);
     assert_eq!(stage(&world, node(1)), Some(Stage::Announcing));
     assert!(world.core(node(2)).plan_waits().iter().any(|wait| wait.contains("free")));
@@ -260,15 +247,14 @@ fn no_keys_are_rewritten_while_a_disk_is_nearly_full() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_cancelled_change_is_taken_back() {
-    let mut world = World::sized(5, 5, 4, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
+    let (mut world, table) =
+        World::sized(5, 5, 4, often).and_table(options(ConflictPolicy::Register));
     let keys = write_keys(&mut world, 1, table, 20, Level::All);
-    start(&mut world, table, 5);
+    world.rescale(table, 5);
     world.run_until("a step is taken", |world| {
         world.record(node(1)).rescaling().is_some_and(|it| it.taken.contains(&1))
     });
-    change(&mut world, 1, MembersChange::Cancel);
+    world.change_members(node(1), MembersChange::Cancel);
     wait_for_end(&mut world);
     assert_eq!(world.primaries(table, keys[0]).len(), 3);
     check_stores(&mut world, table, &keys);
@@ -278,11 +264,10 @@ fn a_cancelled_change_is_taken_back() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_dead_member_is_replaced_while_n_changes() {
-    let mut world = World::sized(6, 6, 4, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
+    let (mut world, table) =
+        World::sized(6, 6, 4, often).and_table(options(ConflictPolicy::Register));
     let keys = write_keys(&mut world, 1, table, 20, Level::All);
-    start(&mut world, table, 5);
+    world.rescale(table, 5);
     world.run_until("the steps begin", |world| stage(world, node(1)) == Some(Stage::Stepping));
     world.crash(node(4), true);
     world.run_ms(10_000);
@@ -303,12 +288,11 @@ fn a_drop_ends_the_change_and_the_next_table_follows() {
     world.form();
     let [first, second] = ["a", "b"].map(|name| world.table(name, options(ConflictPolicy::Latest)));
     let keys = write_keys(&mut world, 1, second, 20, Level::All);
-    start(&mut world, first, 4);
-    start(&mut world, second, 2);
+    world.rescale(first, 4);
+    world.rescale(second, 2);
     world.run_until("a step begins", |world| world.record(node(1)).is_joint(VNODE));
     let change = TableChange::Drop { name: "a".to_owned() };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    world.wait(request);
+    world.try_change_tables(node(1), change);
     wait_for_end(&mut world);
     check_stores(&mut world, second, &keys);
     world.end();
@@ -323,8 +307,7 @@ fn each_datacenter_gets_its_own_number() {
     let keys = write_keys(&mut world, 1, table, 20, Level::All);
     let datacenters = vec![("east".to_owned(), 1), ("west".to_owned(), 3)];
     let replicas = quoit_ring::Replicas { most: 3, datacenters };
-    change(&mut world, 1, MembersChange::StageReplicas(table, replicas.clone()));
-    change(&mut world, 1, MembersChange::Rescale(vec![(table, replicas)]));
+    world.rescale(table, replicas);
     wait_for_end(&mut world);
     assert_eq!(world.record(node(1)).tables[0].replicas_text(), "east=1,west=3");
     check_stores(&mut world, table, &keys);
@@ -337,7 +320,7 @@ fn no_change_is_staged_beside_an_older_node() {
     world.set_peer_version(node(3), 6);
     world.run_ms(2_000);
     let change = MembersChange::StageReplicas(table, 4.into());
-    let request = world.send(node(1), ChangeMembers { change, deadline_ms: 10_000 });
-    let ClientResponse::Failure(failure) = world.wait(request) else { panic!("it was staged") };
+    let answer = world.try_change_members(node(1), change);
+    let ClientResponse::Failure(failure) = answer else { panic!("it was staged") };
     assert!(failure.message.contains("n3 runs an older version"), "{failure:?}");
 }

@@ -1,14 +1,10 @@
 //! Scrub: damage is found before a client asks for the data, and damaged keys are rebuilt.
 
 use quoit_core::CoreConfig;
-use quoit_protocol::{
-    AskStatus, ChangeTables, ClientResponse, TableChange, status::NodeStatus, status::ScrubStatus,
-};
+use quoit_protocol::{ChangeTables, TableChange, status::ScrubStatus};
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::world::{Put, World, named, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+use crate::world::{POLICIES, Put, World, named, node, options, put};
 
 fn often(config: &mut CoreConfig) {
     config.scrub_period_ms = 5_000;
@@ -17,9 +13,7 @@ fn often(config: &mut CoreConfig) {
 }
 
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId, Vec<&'static str>) {
-    let mut world = World::with(seed, 3, often);
-    world.form();
-    let table = world.table("t", options(policy));
+    let (mut world, table) = World::with(seed, 3, often).and_table(options(policy));
     let keys: Vec<_> = (0..60).map(named).collect();
     for (at, key) in keys.iter().enumerate() {
         let value = if at % 9 == 0 { "long ".repeat(20_000) } else { "value".to_owned() };
@@ -29,16 +23,8 @@ fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId, Vec<&'static str
     (world, table, keys)
 }
 
-fn status(world: &mut World, id: NodeId) -> NodeStatus {
-    let request = world.send(id, AskStatus {});
-    match world.wait(request) {
-        ClientResponse::Status(status) => *status,
-        other => panic!("{other:?}"),
-    }
-}
-
 fn scrub(world: &mut World, id: NodeId) -> ScrubStatus {
-    status(world, id).scrub
+    world.status(id).scrub
 }
 
 fn is_whole(world: &mut World, table: TableId, keys: &[&str]) -> bool {
@@ -96,7 +82,7 @@ fn a_record_stored_under_the_wrong_key_is_found_and_rebuilt() {
         world.run_ms(3_000);
         let found = scrub(&mut world, node(3));
         assert_eq!((found.mended, found.waiting), (3, 0), "{found:?}");
-        assert_eq!(status(&mut world, node(3)).problems, Vec::<String>::new());
+        assert_eq!(world.status(node(3)).problems, Vec::<String>::new());
         world.end();
     }
 }
@@ -123,13 +109,12 @@ fn the_data_of_a_dropped_table_is_deleted_soon_and_does_not_return() {
     // One node gets the new record only later.
     world.crash(node(2), false);
     let change = TableChange::Drop { name: "t".to_owned() };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 20_000 });
-    world.wait(request);
+    world.ask(node(1), ChangeTables { change, deadline_ms: 20_000 });
     world.run_ms(3_000);
     world.recover_all();
     world.run_ms(5_000);
     for id in 1..=3 {
-        let status = status(&mut world, node(id));
+        let status = world.status(node(id));
         assert_eq!(status.scrub.dropped, 60, "n{id}");
         let held: u64 = status.tables.iter().map(|it| it.live_keys + it.tombstones).sum();
         assert_eq!(held, 1, "n{id} {:?}", status.tables);
@@ -158,9 +143,7 @@ fn the_refill_of_a_block_waits_for_no_regular_exchange() {
     fn rarely(config: &mut CoreConfig) {
         config.repair_interval_ms = 600_000;
     }
-    let mut world = World::with(1, 3, rarely);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) = World::with(1, 3, rarely).and_table(options(ConflictPolicy::Latest));
     world.put(node(1), table, put("a", "v")).expect("all are up");
     // The first exchanges follow soon after the start.
     world.run_ms(20_000);

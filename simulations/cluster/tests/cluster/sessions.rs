@@ -3,9 +3,7 @@
 use quoit_protocol::{Failure, FailureCode, Got, Seen};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId};
 
-use crate::world::{Put, World, delete, node, options, put, values};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+use crate::world::{POLICIES, Put, World, delete, node, options, put, values};
 
 fn seen(context: &[u8]) -> Seen {
     Seen::of_context(context).expect("the context is valid")

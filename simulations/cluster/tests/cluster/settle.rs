@@ -1,9 +1,6 @@
 //! Settled time: deleted data is garbage-collected after every replica has seen the deletion, and not before.
 
-use quoit_core::event::Event;
-use quoit_core::peer::{
-    AskPromise, MergeAnswer, PeerHead, PeerMerge, PeerMessage, Promised, Refusal, Settle,
-};
+use quoit_core::peer::{AskPromise, MergeAnswer, PeerHead, PeerMessage, Promised, Refusal, Settle};
 use quoit_core::{CoreConfig, Effect};
 use quoit_ring::{
     ConflictPolicy, Epoch, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex, WallTime,
@@ -12,22 +9,14 @@ use quoit_storage::codec;
 use quoit_storage::version::{BUCKET_MS_BITS, SiblingSet};
 
 use crate::record::drop_table;
-use crate::world::{Put, World, delete, key, node, options, put};
+use crate::world::{POLICIES, Put, World, delete, merge_of, node, options, put, repair_seldom};
 
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
 const MINUTE_MS: u64 = 60_000;
 /// Time after which a deletion has been settled and garbage-collected: two buckets and two rounds.
 const COLLECTED_MS: u64 = 40 * MINUTE_MS;
 
-fn often(config: &mut CoreConfig) {
-    config.repair_interval_ms = 20_000;
-}
-
 fn world(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
-    let mut world = World::with(seed, 3, often);
-    world.form();
-    let table = world.table("t", options(policy));
-    (world, table)
+    World::with(seed, 3, repair_seldom).and_table(options(policy))
 }
 
 fn held(world: &mut World, id: u64, table: TableId, name: &str) -> SiblingSet {
@@ -48,8 +37,7 @@ fn write_and_delete(world: &mut World, table: TableId, name: &'static str) -> Si
 }
 
 fn collected(world: &World) -> u64 {
-    let running = world.ids().into_iter().filter(|id| world.is_running(*id));
-    running.map(|id| world.core(id).counters().collected).sum()
+    world.running_ids().into_iter().map(|id| world.core(id).counters().collected).sum()
 }
 
 /// Sends a write-back that is late: a reader has merged its set before the deletion.
@@ -60,34 +48,12 @@ fn write_back(
     name: &str,
     set: &SiblingSet,
 ) -> MergeAnswer {
-    let record = world.record(node(1)).clone();
-    let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
-    let head = PeerHead {
-        table,
-        vnode,
-        configuration: record.configuration(vnode),
-        time: HybridTime::ZERO,
-        deadline_ms: 10_000,
-        trace: None,
-    };
-    let (set, values) = (codec::encode(set), Vec::new());
-    let merge = PeerMerge {
-        head,
-        key: key(name),
-        set,
-        rebuild: false,
-        values,
-        stands_in_for: None,
-        floor: None,
-    };
-    world.seen = Some(Vec::new());
-    world.pass_event(at, Event::Peer { from: node(2), request: 99, message: merge.into() });
-    world.run_ms(100);
-    let answer =
-        world.seen.take().unwrap_or_default().into_iter().find_map(|(_, effect)| match effect {
-            Effect::ToPeer { request: 99, message: PeerMessage::MergeAnswer(it), .. } => Some(it),
-            _ => None,
-        });
+    let head = PeerHead { deadline_ms: 10_000, ..world.peer_head(node(1), table, name.as_bytes()) };
+    let answers = world.answers_to_peer(at, merge_of(head, name, codec::encode(set)), 100);
+    let answer = answers.into_iter().find_map(|message| match message {
+        PeerMessage::MergeAnswer(it) => Some(it),
+        _ => None,
+    });
     answer.expect("it is answered")
 }
 
@@ -247,8 +213,7 @@ fn settled_time_advances_while_tables_are_created_and_dropped() {
         let other = TableOptions { replication, sloppy, ..options(ConflictPolicy::Latest) };
         world.table("other", other);
         world.run_ms(MINUTE_MS / 2);
-        let request = world.send(node(2), drop_table("other"));
-        world.wait(request);
+        world.ask(node(2), drop_table("other"));
         world.run_ms(MINUTE_MS / 2);
     }
     for id in 1..=3 {
@@ -268,20 +233,13 @@ fn promises_and_settled_time_stay_valid_under_other_versions_of_the_record() {
     let vnode = record.vnodes.all().find(led_by_2).expect("node 2 leads some");
     let mut settle = |epoch: Epoch, until: u64| {
         let (time, until) = (HybridTime::ZERO, HybridTime(until));
-        world.seen = Some(Vec::new());
         let ask = AskPromise { epoch, time, until, is_clear: false };
-        world.pass_event(node(1), Event::Peer { from: node(2), request: 99, message: ask.into() });
-        world.run_ms(100);
-        let seen = world.seen.take().unwrap_or_default().into_iter();
-        let promised = seen.filter_map(|(_, effect)| match effect {
-            Effect::ToPeer { request: 99, message: PeerMessage::Promised(it), .. } => Some(it),
-            _ => None,
-        });
-        assert!(matches!(&promised.collect::<Vec<_>>()[..], [Promised { result: Ok(()), .. }]));
+        let mut answers = world.answers_to_peer(node(1), ask, 100);
+        answers.retain(|message| matches!(message, PeerMessage::Promised(_)));
+        assert!(matches!(answers[..], [PeerMessage::Promised(Promised { result: Ok(()), .. })]));
         let (vnodes, configurations) = (vec![vnode], Vec::new());
         let settle = Settle { epoch, time, until, vnodes, configurations };
-        world
-            .pass_event(node(1), Event::Peer { from: node(2), request: 0, message: settle.into() });
+        world.tell(node(2), node(1), settle);
         world.run_ms(100);
         world.floor(node(1), vnode) == until
     };
@@ -294,9 +252,7 @@ fn promises_and_settled_time_stay_valid_under_other_versions_of_the_record() {
 
 /// The floor of a key's virtual node.
 fn floor_of(world: &mut World, at: NodeId, name: &str) -> HybridTime {
-    let record = world.record(node(1));
-    let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
-    world.floor(at, vnode)
+    world.floor(at, world.vnode_of(name))
 }
 
 #[test]
@@ -340,10 +296,8 @@ fn a_refilled_replica_has_the_floor_of_the_others_before_it_counts() {
 fn replicas_that_are_refilled_together_do_not_bring_deleted_data_back() {
     for seed in 0..4 {
         let policy = POLICIES[seed as usize % 2];
-        let mut world = World::with(seed, 5, often);
-        world.form();
         let five = TableOptions { replication: 5, ..options(policy) };
-        let table = world.table("t", five);
+        let (mut world, table) = World::with(seed, 5, repair_seldom).and_table(five);
         let all = Put { level: Some(Level::All), ..put("k", "v") };
         world.put(node(1), table, all).expect("all are up");
         world.run_ms(15_000);
@@ -383,23 +337,20 @@ fn settled_time_from_a_node_that_is_not_the_leader_closes_the_connection() {
         configurations: Vec::new(),
     };
     for bad in [settle(others), settle(vec![VnodeIndex(8)]), settle(vec![led[0]; 5_000])] {
-        world.pass_event(node(1), Event::Peer { from: node(2), request: 0, message: bad.into() });
+        world.tell(node(2), node(1), bad);
         world.run_ms(10);
         assert_eq!(std::mem::take(&mut world.disconnected).len(), 1);
     }
     // Time that the replica has not promised is not settled.
-    world.pass_event(
-        node(1),
-        Event::Peer { from: node(2), request: 0, message: settle(led).into() },
-    );
+    world.tell(node(2), node(1), settle(led));
     world.run_ms(100);
     world.put(node(1), TableId(1), put("k", "v")).expect("all are up");
     assert_eq!(world.read(node(1), TableId(1), "k"), ["v"]);
     world.end();
 }
 
-fn often_with_scrub(config: &mut CoreConfig) {
-    often(config);
+fn repair_and_scrub(config: &mut CoreConfig) {
+    repair_seldom(config);
     config.scrub_period_ms = 5_000;
 }
 
@@ -418,7 +369,7 @@ fn beside_a_deleted_one(configure: fn(&mut CoreConfig)) -> (World, TableId, Tabl
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn garbage_hidden_by_damage_is_collected_after_the_repair() {
-    for configure in [often, often_with_scrub] {
+    for configure in [repair_seldom, repair_and_scrub] {
         let (mut world, ..) = beside_a_deleted_one(configure);
         while collected(&world) == 0 {
             world.run_ms(1_000);
@@ -455,8 +406,7 @@ fn garbage_that_was_skipped_during_a_refill_is_collected_afterwards() {
     let bucket_ms = 1 << BUCKET_MS_BITS;
     let floor = HybridTime::at(WallTime(deleted.wall().0.next_multiple_of(bucket_ms)));
     world.run_ms(bucket_ms);
-    let record = world.record(node(1));
-    let vnode = record.vnodes.vnode_of(record.token(b"k"));
+    let vnode = world.vnode_of("k");
     for id in world.ids() {
         let writer = &mut world.machine_mut(id).running_mut().first_mut().worker.writer;
         writer.raise_floor(vnode, floor);
@@ -468,7 +418,7 @@ fn garbage_that_was_skipped_during_a_refill_is_collected_afterwards() {
     world.distrust(refilled);
     world.crash(refilled, true);
     world.isolate(refilled);
-    world.set_configuration(often);
+    world.set_configuration(repair_seldom);
     world.start(refilled);
     world.run_ms(2_000);
     assert_eq!(collected(&world), 0, "the pass after the start skips distrusted keys");

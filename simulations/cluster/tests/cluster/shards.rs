@@ -1,12 +1,11 @@
 //! Members with several shards: how a cluster gets them, and what a split keeps.
 
-use quoit_core::CoreConfig;
 use quoit_core::handshake::EXTENSION_SINCE;
-use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{AskStatus, ClientResponse};
+use quoit_protocol::ClientResponse;
+use quoit_protocol::members::MembersChange;
 use quoit_ring::{ConflictPolicy, Level, NodeId, ShardCount, TableId, TableOptions};
 
-use crate::world::{Put, World, named, node, options, put};
+use crate::world::{Put, World, keep_hints, named, node, options, put, repair_often};
 
 const KEYS: usize = 24;
 
@@ -14,14 +13,9 @@ fn count(count: u32) -> ShardCount {
     ShardCount::new(count).expect("a power of two")
 }
 
-fn repairing(config: &mut CoreConfig) {
-    config.repair_interval_ms = 2_000;
-}
-
 fn ask_for(world: &mut World, shards: u32) -> ClientResponse {
     let change = MembersChange::Shards(count(shards));
-    let request = world.send(node(1), ChangeMembers { change, deadline_ms: 10_000 });
-    world.wait(request)
+    world.try_change_members(node(1), change)
 }
 
 /// Starts the nodes that have stopped for a split, until all serve with this number of shards.
@@ -37,8 +31,7 @@ fn settle(world: &mut World, shards: u32) {
         world.run_ms(100);
         for id in world.ids() {
             if !world.is_running(id) {
-                world.crash(id, false);
-                world.start(id);
+                world.restart(id, false);
             }
         }
         world.connect_all();
@@ -91,8 +84,7 @@ fn the_status_of_a_member_counts_the_keys_of_all_shards_once() {
     write(&mut world, table, "v");
     split(&mut world, 4);
     world.run_ms(120_000);
-    let request = world.send(node(3), AskStatus {});
-    let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
+    let status = world.status(node(3));
     assert_eq!((status.shards(), status.replica_vnodes), (4, 8));
     assert_eq!(status.tables[0].live_keys, KEYS as u64);
 }
@@ -135,9 +127,8 @@ fn a_new_cluster_begins_with_the_configured_shards_if_its_members_have_enough_se
 
 #[test]
 fn a_disk_from_before_a_split_is_recognised_and_refilled() {
-    let mut world = World::with(5, 3, repairing);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::with(5, 3, repair_often).and_table(options(ConflictPolicy::Latest));
     write(&mut world, table, "old");
     let (copy, before) = (world.copy(node(3)), incarnations(&world, node(3))[0]);
     write(&mut world, table, "new");
@@ -158,9 +149,8 @@ fn a_disk_from_before_a_split_is_recognised_and_refilled() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn the_loss_of_one_shard_leaves_the_others_trusted() {
-    let mut world = World::with(6, 3, repairing);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::with(6, 3, repair_often).and_table(options(ConflictPolicy::Latest));
     split(&mut world, 4);
     write(&mut world, table, "v");
     world.run_ms(30_000);
@@ -177,10 +167,8 @@ fn the_loss_of_one_shard_leaves_the_others_trusted() {
 
 #[test]
 fn writes_that_a_fallback_keeps_reach_their_primary_after_a_split() {
-    let mut world = World::with(7, 5, |config| config.hint_bytes_max = 1 << 20);
-    world.form();
     let sloppy = TableOptions { replication: 1, sloppy: true, ..options(ConflictPolicy::Latest) };
-    let table = world.table("t", sloppy);
+    let (mut world, table) = World::with(7, 5, keep_hints).and_table(sloppy);
     let of_third = |key: &&str| world.primaries(table, key) == [node(3)];
     let keys: Vec<&'static str> = (0..KEYS).map(named).filter(of_third).collect();
     assert!(!keys.is_empty());

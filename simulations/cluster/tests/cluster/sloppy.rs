@@ -1,32 +1,18 @@
 //! Sloppy quorums: fallbacks take writes for primaries that cannot be reached, answer reads, and deliver the writes
 //! later.
 
-use quoit_core::CoreConfig;
 use quoit_protocol::FailureCode;
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
 use quoit_storage::version::{Actor, Dot};
 
-use crate::world::{Put, World, options, put, values};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
-
-fn hints(config: &mut CoreConfig) {
-    config.hint_bytes_max = 1 << 20;
-}
+use crate::world::{POLICIES, Put, World, keep_hints, options, put, values};
 
 /// Five nodes, a table with N = 2, and the primaries of the key `k`.
 fn world(seed: u64, policy: ConflictPolicy, sloppy: bool) -> (World, TableId, Vec<NodeId>) {
-    let mut world = World::with(seed, 5, hints);
-    world.form();
-    let table = TableOptions { replication: 2, sloppy, ..options(policy) };
-    let table = world.table("t", table);
+    let of_table = TableOptions { replication: 2, sloppy, ..options(policy) };
+    let (world, table) = World::with(seed, 5, keep_hints).and_table(of_table);
     let primaries = world.primaries(table, "k");
     (world, table, primaries)
-}
-
-fn stranger(world: &World, primaries: &[NodeId]) -> NodeId {
-    let ids = world.ids();
-    ids.into_iter().find(|id| !primaries.contains(id)).expect("five nodes")
 }
 
 fn run_until_delivered(world: &mut World) {
@@ -66,7 +52,7 @@ fn without_a_quorum_of_primaries_a_strict_table_refuses_and_a_sloppy_one_uses_a_
 #[test]
 fn without_any_primary_a_fallback_coordinates_and_no_sibling_is_lost() {
     let (mut world, table, primaries) = world(2, ConflictPolicy::Siblings, true);
-    let by = stranger(&world, &primaries);
+    let by = world.outsiders(table, "k")[0];
     world.put(by, table, put("k", "before")).expect("all are up");
     primaries.iter().for_each(|id| world.crash(*id, true));
     world.run_ms(2_000);
@@ -89,7 +75,7 @@ fn without_any_primary_a_fallback_coordinates_and_no_sibling_is_lost() {
 #[test]
 fn writes_taken_by_a_fallback_survive_its_restart_and_never_expire() {
     let (mut world, table, primaries) = world(3, ConflictPolicy::Latest, true);
-    let by = stranger(&world, &primaries);
+    let by = world.outsiders(table, "k")[0];
     primaries.iter().for_each(|id| world.crash(*id, true));
     world.run_ms(2_000);
     world.put(by, table, put("k", "v")).expect("fallbacks take the write");
@@ -108,8 +94,7 @@ fn writes_taken_by_a_fallback_survive_its_restart_and_never_expire() {
 fn one_primary_without_any_fallback_is_no_quorum_of_two() {
     let (mut world, table, primaries) = world(4, ConflictPolicy::Latest, true);
     world.isolate(primaries[1]);
-    let others: Vec<NodeId> =
-        world.ids().into_iter().filter(|id| !primaries.contains(id)).collect();
+    let others = world.outsiders(table, "k");
     // All fallbacks are down, and only one primary is left.
     others.iter().for_each(|id| world.crash(*id, false));
     world.run_ms(2_000);
@@ -123,7 +108,7 @@ fn one_primary_without_any_fallback_is_no_quorum_of_two() {
 #[test]
 fn a_key_stays_small_after_many_writes_by_a_fallback() {
     let (mut world, table, primaries) = world(5, ConflictPolicy::Siblings, true);
-    let by = stranger(&world, &primaries);
+    let by = world.outsiders(table, "k")[0];
     primaries.iter().for_each(|id| world.crash(*id, false));
     world.run_ms(2_000);
     for _ in 0..100 {
@@ -144,7 +129,7 @@ fn no_write_by_a_fallback_erases_another_one() {
     const VALUES: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
     for seed in 20..50 {
         let (mut world, table, primaries) = world(seed, ConflictPolicy::Siblings, true);
-        let by = stranger(&world, &primaries);
+        let by = world.outsiders(table, "k")[0];
         let mut written = Vec::new();
         for value in VALUES {
             // One or both primaries are away, and may return and leave again before all writes are delivered.
@@ -177,7 +162,7 @@ fn no_write_by_a_fallback_erases_another_one() {
 #[ignore = "slow: .ci/run scenarios"]
 fn all_large_siblings_that_fallbacks_have_acknowledged_reach_the_primaries() {
     let (mut world, table, primaries) = world(6, ConflictPolicy::Siblings, true);
-    let by = stranger(&world, &primaries);
+    let by = world.outsiders(table, "k")[0];
     primaries.iter().for_each(|id| world.crash(*id, true));
     world.run_ms(2_000);
     // Four such values and their set have nearly the maximum size, 16 MiB.
@@ -203,7 +188,7 @@ fn all_large_siblings_that_fallbacks_have_acknowledged_reach_the_primaries() {
 #[ignore = "slow: .ci/run scenarios"]
 fn large_writes_of_a_fallback_reach_their_primary_over_a_slow_link() {
     let (mut world, table, primaries) = world(7, ConflictPolicy::Siblings, true);
-    let by = stranger(&world, &primaries);
+    let by = world.outsiders(table, "k")[0];
     primaries.iter().for_each(|id| world.crash(*id, true));
     world.run_ms(2_000);
     let value = "v".repeat((4 << 20) - 1_000);
@@ -222,7 +207,7 @@ fn a_fallback_without_data_does_not_answer_for_a_slow_primary() {
     let (mut world, table, primaries) = world(9, ConflictPolicy::Latest, true);
     world.put(primaries[0], table, put("k", "v")).expect("all are up");
     primaries.iter().for_each(|id| world.pause(*id, 500));
-    let request = world.send_get(stranger(&world, &primaries), table, "k", Level::One);
+    let request = world.send_get(world.outsiders(table, "k")[0], table, "k", Level::One);
     assert_eq!(values(&world.got(request).expect("the primaries answer in time")), ["v"]);
     world.end();
 }

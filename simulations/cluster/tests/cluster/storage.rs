@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quoit_core::{Effect, StorageRequest};
-use quoit_protocol::{AskStatus, ClientResponse, FailureCode};
+use quoit_protocol::FailureCode;
 use quoit_ring::ConflictPolicy;
 use quoit_storage::store::Change;
 use quoit_storage::version::Actor;
@@ -14,15 +14,14 @@ use crate::world::{Put, World, named, node, options, put};
 fn a_full_disk_stops_a_coordinator_until_there_is_space() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = World::with_table(1, 3, options(policy));
-        let disk = world.machine(node(1)).stores[0].disk.clone();
-        disk.limit(Some(disk.used_bytes()));
+        world.fill_disk(node(1));
         let big = "x".repeat(300_000);
         let written = world.put(node(1), table, put("k", &big)).expect("the two others are enough");
         assert_eq!(written.acknowledged, 2);
         let failure = world.put(node(1), table, put("k", "v")).expect_err("its disk is full");
         assert_eq!((failure.code, failure.unknown), (FailureCode::NotServing, false));
         assert_eq!(world.read(node(1), table, "k"), [big], "reads go on");
-        disk.limit(None);
+        world.free_disk(node(1));
         world.run_ms(12_000);
         world.put(node(1), table, put("j", "v")).expect("there is space again");
         world.end();
@@ -33,8 +32,7 @@ fn a_full_disk_stops_a_coordinator_until_there_is_space() {
 fn status_reports_that_tables_cannot_be_flushed_until_they_can() {
     let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
     let problems = |world: &mut World| {
-        let request = world.send(node(1), AskStatus {});
-        let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
+        let status = world.status(node(1));
         (status.state, status.problems.join("; "))
     };
     assert_eq!(problems(&mut world), ("serving".to_owned(), String::new()));
@@ -57,15 +55,14 @@ fn writes_after_a_lost_batch_do_not_erase_it_on_other_replicas() {
     for seed in 0..60 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Siblings));
         world.run_ms(6_000);
-        let disk = world.machine(node(1)).stores[0].disk.clone();
-        disk.limit(Some(disk.used_bytes()));
+        world.fill_disk(node(1));
         let lost = world.send_put(node(1), table, put("k", &"x".repeat(300_000)));
         world.run_us(100);
         let more: Vec<u64> =
             (0..5).map(|_| world.send_put(node(1), table, put("k", "small"))).collect();
         // With some seeds, the first batch fails, and the next one, which was merged meanwhile, does not.
         world.run_us(200 + seed * 15);
-        disk.limit(None);
+        world.free_disk(node(1));
         let first = world.written(lost);
         more.into_iter().for_each(|request| drop(world.written(request)));
         world.run_ms(1_000);
@@ -82,10 +79,9 @@ fn a_core_uses_new_actors_after_a_lost_batch() {
     let (mut world, table) = World::with_table(2, 3, options(ConflictPolicy::Siblings));
     world.seen = Some(Vec::new());
     world.put(node(1), table, put("k", "a")).expect("a quorum is up");
-    let disk = world.machine(node(1)).stores[0].disk.clone();
-    disk.limit(Some(disk.used_bytes()));
+    world.fill_disk(node(1));
     world.put(node(1), table, put("k", &"x".repeat(300_000))).expect("the others are enough");
-    disk.limit(None);
+    world.free_disk(node(1));
     world.run_ms(12_000);
     world.put(node(1), table, put("k", "b")).expect("there is space again");
     let mut dots: BTreeMap<Actor, u32> = BTreeMap::new();
@@ -112,8 +108,7 @@ fn after_a_failed_sync_nothing_is_acknowledged_until_the_restart() {
             world.put(node(1), table, put("k", "b")).expect_err("its disk failed");
             world.run_ms(2_000);
         }
-        world.crash(node(1), true);
-        world.start(node(1));
+        world.restart(node(1), true);
         world.run_ms(1_000);
         assert_eq!(world.read(node(1), table, "k"), ["a"]);
         world.put(node(1), table, put("j", "b")).expect("it was restarted");
@@ -141,8 +136,7 @@ fn a_node_whose_disk_hangs_says_so_and_all_keys_take_writes_until_the_disk_answe
             }
             assert_eq!(world.read(at, table, name), ["v"], "{policy}");
         }
-        let request = world.send(hung, AskStatus {});
-        let ClientResponse::Status(status) = world.wait(request) else { panic!("no status") };
+        let status = world.status(hung);
         assert!(status.problems.iter().any(|it| it == problem), "{status:?}");
 
         world.run_ms(90_000);

@@ -18,7 +18,7 @@ use quoit_protocol::transaction::{Step, Transact, Transacted, Work};
 use quoit_protocol::{ClientResponse, Failure, value_checksum};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 
-use crate::world::{World, key, node, options};
+use crate::world::{World, key, options};
 
 /// A cluster with the `register` table "t".
 pub struct Bank {
@@ -60,7 +60,7 @@ impl Bank {
 
     pub fn put_if(&self, name: &str, condition: KeyCondition, value: &str) -> Step {
         let checksum = value_checksum(
-            self.world.record(self.running()).token(name.as_bytes()),
+            self.world.record(self.world.first_running()).token(name.as_bytes()),
             value.as_bytes(),
         );
         let value = Bytes::copy_from_slice(value.as_bytes());
@@ -103,15 +103,11 @@ impl Bank {
 
     /// The value that a `get` returns; empty if the key is absent.
     pub fn read(&mut self, name: &str) -> String {
-        self.world.read(self.running(), self.table, name).concat()
+        self.world.read(self.world.first_running(), self.table, name).concat()
     }
 
     /// Whether the latest state of a key has an intent.
     pub fn is_held(&mut self, name: &str) -> bool {
         self.world.latest_state(self.table, &key(name)).intent().is_some()
-    }
-
-    fn running(&self) -> NodeId {
-        self.world.ids().into_iter().find(|id| self.world.is_running(*id)).unwrap_or(node(1))
     }
 }

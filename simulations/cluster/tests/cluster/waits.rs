@@ -4,13 +4,13 @@ use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, Level};
 
 use crate::closings::{at_level, begin, finish, often, write_keys};
-use crate::membership::{move_seat, others, vnode_of};
+use crate::membership::move_seat;
 use crate::removals::{accept_losses, begin_joining, by_voters, with_removed_member};
 use crate::world::{WEST_AND_EAST, World, named, node, options};
 
 /// What the nodes that run wait for, a line each.
 fn waits(world: &World) -> String {
-    let running = world.ids().into_iter().filter(|id| world.is_running(*id));
+    let running = world.running_ids().into_iter();
     running.flat_map(|id| world.core(id).plan_waits()).collect::<Vec<_>>().join("\n")
 }
 
@@ -23,9 +23,8 @@ fn check_end(world: &mut World, at: u64) {
 
 #[test]
 fn a_plan_that_goes_on_waits_for_nothing() {
-    let mut world = World::sized(1, 3, 16, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
+    let (mut world, table) =
+        World::sized(1, 3, 16, often).and_table(options(ConflictPolicy::Register));
     write_keys(&mut world, 1, table, 50, Level::All);
     begin_joining(&mut world, 4..=5, "d");
     finish(&mut world, 1, |world| assert_eq!(waits(world), ""));
@@ -33,13 +32,11 @@ fn a_plan_that_goes_on_waits_for_nothing() {
 
 #[test]
 fn a_move_of_a_register_table_names_a_third_owner_that_is_down() {
-    let mut world = World::with(1, 4, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Register));
-    let (row, learner) = (world.primaries(table, named(0)), others(&world, table, named(0))[0]);
+    let (mut world, table) = World::with(1, 4, often).and_table(options(ConflictPolicy::Register));
+    let (row, learner) = (world.primaries(table, named(0)), world.outsiders(table, named(0))[0]);
     let third = row[..2].iter().copied().find(|id| *id != node(1)).expect("two differ");
     world.crash(third, false);
-    let vnode = vnode_of(&world, named(0));
+    let vnode = world.vnode_of(named(0));
     move_seat(&mut world, vnode, learner);
     world.run_ms(5_000);
     assert!(
@@ -70,9 +67,8 @@ fn a_learner_asks_for_an_accepted_loss_and_offers_to_keep_a_removed_member_that_
 /// The owner cannot be refilled, because most of the other replicas are lost.
 #[test]
 fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
-    let mut world = World::placed(3, &WEST_AND_EAST, 8, often);
-    world.form();
-    let table = world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, table) =
+        World::placed(3, &WEST_AND_EAST, 8, often).and_table(options(ConflictPolicy::Latest));
     let (left, lost) = by_voters(&world);
     write_keys(&mut world, 1, table, 40, Level::All);
     lost.into_iter().for_each(|id| world.wipe(node(id)));
@@ -92,9 +88,8 @@ fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
 fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accepted() {
     for datacenters in [&["d"; 4][..], &WEST_AND_EAST] {
         for damaged in 0..2 {
-            let mut world = World::placed(3, datacenters, 8, often);
-            world.form();
-            let table = world.table("t", options(ConflictPolicy::Latest));
+            let (mut world, table) =
+                World::placed(3, datacenters, 8, often).and_table(options(ConflictPolicy::Latest));
             let (left, lost) = match datacenters.len() {
                 4 => ([1, 2, 3], vec![4]),
                 _ => (by_voters(&world).0, by_voters(&world).1.to_vec()),
@@ -127,9 +122,7 @@ fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accep
 
 #[test]
 fn a_learner_says_that_its_disk_is_full_or_that_it_cannot_reach_the_voters() {
-    let mut world = World::sized(1, 3, 8, often);
-    world.form();
-    world.table("t", options(ConflictPolicy::Latest));
+    let (mut world, _) = World::sized(1, 3, 8, often).and_table(options(ConflictPolicy::Latest));
     begin_joining(&mut world, 4..=4, "d");
     world.core_mut(node(4)).set_free_disk(Some(50));
     world.run_ms(3_000);
@@ -150,10 +143,7 @@ fn the_status_names_both_addresses_of_two_nodes_with_one_id() {
     let (running, refused) = (address(7_002), address(7_009));
     let twin = quoit_core::handshake::Twin { node: node(2), running, refused };
     world.core_mut(node(1)).set_twins(vec![twin]);
-    let request = world.send(node(1), quoit_protocol::AskStatus {});
-    let quoit_protocol::ClientResponse::Status(status) = world.wait(request) else {
-        panic!("the node tells its status");
-    };
+    let status = world.status(node(1));
     let problems = status.problems.join("; ");
     assert!(problems.contains(":7002") && problems.contains(":7009"), "{problems}");
 }

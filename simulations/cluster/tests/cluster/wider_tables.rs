@@ -1,5 +1,6 @@
 //! Tables with a greater N than all others, after members have changed. Former owners get their further seats.
 
+use quoit_protocol::TableChange;
 use quoit_ring::{ConflictPolicy, Level, TableOptions};
 
 use crate::closings::{finish, often, write_keys};
@@ -27,13 +28,8 @@ fn a_wider_table_has_all_its_replicas_at_once() {
         let mut world = grown(5);
         // One former owner hears of the table only after its next start.
         world.crash(node(3), false);
-        let request = quoit_protocol::TableChange::Create {
-            name: "wide".to_owned(),
-            options: TableOptions { replication: 5, ..of_table },
-        };
-        let request = quoit_protocol::ChangeTables { change: request, deadline_ms: 10_000 };
-        let request = world.send(node(1), request);
-        world.wait(request);
+        let options = TableOptions { replication: 5, ..of_table };
+        world.try_change_tables(node(1), TableChange::Create { name: "wide".to_owned(), options });
         world.run_ms(1_000);
         let recovering = |world: &World, id| world.core(node(id)).recovering().1;
         assert_eq!([1, 2, 4, 5].map(|id| recovering(&world, id)), [0; 4]);

@@ -3,10 +3,15 @@
 //!
 //! This file builds the cluster, lets time pass, and collects what the nodes do. `processes` starts and ends nodes,
 //! `links` cuts and restores connections, `stores` looks into the stores, and `clients` has requests and answers.
+//! `operators` changes tables and members, `peers` sends messages in the name of a node, and `settings` has the
+//! configurations that many tests use.
 
 mod clients;
 mod links;
+mod operators;
+mod peers;
 mod processes;
+mod settings;
 mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +30,8 @@ use quoit_simulated_cluster::{
 use quoit_storage::store::StoreOptions;
 
 pub use clients::*;
+pub use peers::merge_of;
+pub use settings::*;
 
 /// The datacenters of a cluster for [`World::placed`]: nodes 1 to 3 are in `west`, and 4 to 6 in `east`.
 pub const WEST_AND_EAST: [&str; 6] = ["west", "west", "west", "east", "east", "east"];
@@ -56,6 +63,16 @@ pub struct World {
 
 pub fn node(number: u64) -> NodeId {
     NodeId(number)
+}
+
+/// A member with a rack of its own.
+pub fn member(id: NodeId, datacenter: &str) -> Member {
+    Member {
+        id,
+        address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
+        zone: Zone { datacenter: datacenter.to_owned(), rack: format!("r{}", id.0) },
+        capacity: 1,
+    }
 }
 
 impl World {
@@ -94,17 +111,12 @@ impl World {
     }
 
     fn built(seed: u64, datacenters: &[&str], vnodes: u32, configure: fn(&mut CoreConfig)) -> Self {
-        let member = |(at, datacenter): (usize, &&str)| Member {
-            id: node_id(at),
-            address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
-            zone: Zone { datacenter: (*datacenter).to_owned(), rack: format!("r{}", at + 1) },
-            capacity: 1,
-        };
+        let member_at = |(at, datacenter): (usize, &&str)| member(node_id(at), datacenter);
         let genesis = Genesis {
             cluster: ClusterId(7),
             vnodes: VnodeCount::new(vnodes).expect("a power of two"),
             replication: u8::try_from(datacenters.len().min(3)).expect("small"),
-            members: datacenters.iter().enumerate().map(member).collect(),
+            members: datacenters.iter().enumerate().map(member_at).collect(),
         };
         let layout = Layout {
             cluster: genesis.cluster,
@@ -135,6 +147,15 @@ impl World {
 
     pub fn ids(&self) -> Vec<NodeId> {
         self.boot_counts.keys().copied().collect()
+    }
+
+    pub fn running_ids(&self) -> Vec<NodeId> {
+        self.ids().into_iter().filter(|id| self.is_running(*id)).collect()
+    }
+
+    /// The running node with the lowest id.
+    pub fn first_running(&self) -> NodeId {
+        *self.running_ids().first().expect("a node runs")
     }
 
     pub fn machine(&self, id: NodeId) -> &Machine {

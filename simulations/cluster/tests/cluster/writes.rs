@@ -3,9 +3,7 @@
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Get, Seen, WriteId};
 use quoit_ring::{ConfigurationNumber, ConflictPolicy, Level, TableId};
 
-use crate::world::{Put, World, key, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+use crate::world::{POLICIES, Put, World, key, node, options, put};
 
 #[test]
 fn a_write_without_a_reachable_quorum_is_certainly_not_done() {
@@ -204,8 +202,7 @@ fn requests_wait_for_a_replica_that_has_not_saved_the_record_with_their_new_tabl
             }
             .into(),
         };
-        let request = world.send(node(1), message);
-        let response = world.wait(request);
+        let response = world.ask(node(1), message);
         assert!(
             !matches!(response, ClientResponse::Failure(_)),
             "{policy}, request {kind}: {response:?}"
@@ -221,8 +218,7 @@ fn an_answer_for_the_previous_process_is_ignored_after_a_restart() {
     world.run_ms(10);
     world.send_put(node(1), table, put("k", "v"));
     world.run_ms(20);
-    world.crash(node(1), false);
-    world.start(node(1));
+    world.restart(node(1), false);
     world.run_ms(50);
     // The new process sends a request for another key, while an answer for the previous process is on its way.
     if let Ok(written) = world.put(node(1), table, put("j", "w")) {

@@ -7,9 +7,7 @@ use bytes::Bytes;
 use quoit_protocol::index::{
     EntryContent, ExportIndex, FieldValue, IndexPage, QueryIndex, SortRange,
 };
-use quoit_protocol::{
-    ChangeTables, ClientResponse, Export, Failure, FailureCode, Head, Item, Scan, TableChange,
-};
+use quoit_protocol::{ClientResponse, Export, Failure, FailureCode, Head, Item, Scan, TableChange};
 use quoit_ring::tracking::{
     IndexDefinition, IndexField, IndexKind, IndexProjection, TrackingChange,
 };
@@ -217,9 +215,7 @@ fn only_an_active_index_of_the_named_table_answers() {
         vec![TrackingChange::DropIndex("by-user".into()), TrackingChange::CreateIndex(by_user())];
     let change =
         TableChange::Track { name: "t".into(), tracking, since: it.world.record(node(1)).epoch };
-    let request = it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    let response = it.world.wait(request);
-    assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");
+    it.world.change_tables(node(1), change);
     let index = it.index_id();
     assert_eq!(index.0, other_table.0 + 1, "the index is replaced once");
     assert_eq!(code(&mut it, query.clone()), Err(FailureCode::Invalid));

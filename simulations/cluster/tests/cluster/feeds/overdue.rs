@@ -1,14 +1,13 @@
 //! The due job: it finds the work that no message announces, and measures the lag.
 
 use bytes::Bytes;
-use quoit_core::event::Event;
 use quoit_core::lane::LaneId;
 use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
 use quoit_core::{Effect, StorageRequest};
 use quoit_protocol::feed::{EventKind, lag_entry};
+use quoit_ring::ConflictPolicy;
 use quoit_ring::tracking::Lane;
-use quoit_ring::{ConflictPolicy, NodeId};
 
 use super::{Tracked, feed};
 use crate::world::{Put, World, named, node, options, put};
@@ -17,8 +16,7 @@ impl Tracked {
     /// The lag in the status of each running node.
     pub(super) fn lags_ms(&mut self) -> Vec<u64> {
         let (world, name) = (&mut self.world, lag_entry(self.table));
-        let running: Vec<NodeId> =
-            world.ids().into_iter().filter(|id| world.is_running(*id)).collect();
+        let running = world.running_ids();
         let lag = |id| {
             let now = world.machine(id).now(world.time_us());
             let counters = world.core_mut(id).status(Default::default(), now).counters;
@@ -33,8 +31,7 @@ impl Tracked {
         let head = self.world.head(node(1), self.tracking().log, &key.partition);
         let value = is_stopped.then(|| Bytes::from_static(b"\0 no state"));
         let task = KeyTask::Put { value, expires: None, condition: PutCondition::Any };
-        let message = Box::new(PeerTask { head, key, task }).into();
-        self.world.pass_event(node(1), Event::Peer { from: node(2), request: 0, message });
+        self.world.tell(node(2), node(1), Box::new(PeerTask { head, key, task }));
         self.world.run_ms(100);
     }
 

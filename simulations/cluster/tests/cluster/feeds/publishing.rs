@@ -1,9 +1,7 @@
 //! The way of an event from its round to the stored batches.
 
 use quoit_core::lane::LaneId;
-use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{LaneEvent, Offer};
-use quoit_core::{Effect, Event};
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::{ClientResponse, FailureCode, WriteId};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, Lane, TrackingChange};
@@ -15,15 +13,11 @@ use crate::world::{Put, World, delete, key, named, node, put};
 impl Tracked {
     /// The node that coordinates a partition key while all nodes run.
     pub(super) fn first_coordinator(&self, partition: &[u8]) -> NodeId {
-        let record = self.world.record(node(1));
-        let (token, table) = (record.token(partition), record.table("t").expect("it exists"));
-        let mut nodes =
-            record.register_coordinators(record.vnodes.vnode_of(token), table.placement(), token);
-        nodes.next().expect("the key has replicas")
+        self.world.coordinators(self.table, partition)[0]
     }
 
     /// The node that publishes the first lane while all nodes run, and another one.
-    fn publisher_and_other(&self) -> (NodeId, NodeId) {
+    pub(super) fn publisher_and_other(&self) -> (NodeId, NodeId) {
         let lane = LaneId { table: self.table, lane: Lane(0) };
         let publisher = self.first_coordinator(&lane.state_key().partition);
         (publisher, node(publisher.0 % 3 + 1))
@@ -43,10 +37,7 @@ impl Tracked {
     fn offer_to_publisher(&mut self, events: Vec<LaneEvent>) {
         let (publisher, from) = self.publisher_and_other();
         let offer = Offer { table: self.table, lane: Lane(0), key: Some(key("k")), events };
-        self.world.pass_event(
-            publisher,
-            Event::Peer { from, request: 0, message: Box::new(offer).into() },
-        );
+        self.world.tell(from, publisher, Box::new(offer));
     }
 
     /// Writes the key "k".
@@ -197,8 +188,7 @@ fn a_late_offer_of_a_published_event_makes_no_second_one() {
         let events = it.wait_for_batch();
         it.world.run_ms(500);
         if restarts {
-            it.world.crash(publisher, false);
-            it.world.start(publisher);
+            it.world.restart(publisher, false);
             it.world.run_ms(500);
         }
         it.offer_to_publisher(events);
@@ -213,11 +203,7 @@ fn an_event_is_published_only_once_a_majority_holds_its_write() {
     let coordinator = it.first_coordinator(b"k");
     it.world.seen = Some(Vec::new());
     let request = it.world.send_put(coordinator, it.table, put("k", "a"));
-    it.world.run_until("the state is sent", |world| {
-        let mut effects = world.seen.iter().flatten();
-        effects
-            .any(|(_, it)| matches!(it, Effect::ToPeer { message: PeerMessage::AcceptKey(_), .. }))
-    });
+    it.wait_for_proposal();
     it.world.isolate(coordinator);
     assert!(it.world.written(request).is_err_and(|failure| failure.unknown));
     it.world.recover_all();

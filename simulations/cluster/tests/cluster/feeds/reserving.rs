@@ -1,10 +1,8 @@
 //! The brief reservations by which trims need no promises.
 
 use quoit_core::Effect;
-use quoit_core::lane::LaneId;
 use quoit_core::peer::PeerMessage;
 use quoit_ring::NodeId;
-use quoit_ring::tracking::Lane;
 
 use super::{Tracked, feed};
 use crate::world::{key, named, node, put};
@@ -51,9 +49,7 @@ fn a_write_and_its_trim_take_three_steps() {
 fn a_trim_releases_its_key_so_that_another_coordinator_is_not_refused() {
     let mut it = Tracked::new(2, vec![feed(1)]);
     // The lane's state must stay with its coordinator, for which it may be reserved.
-    let lane = LaneId { table: it.table, lane: Lane(0) };
-    let publisher = it.first_coordinator(&lane.state_key().partition);
-    let coordinator = node(publisher.0 % 3 + 1);
+    let (publisher, coordinator) = it.publisher_and_other();
     let mut names = (0..).map(named);
     let name =
         names.find(|name| it.first_coordinator(name.as_bytes()) == coordinator).expect("some key");

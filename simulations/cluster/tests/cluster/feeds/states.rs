@@ -1,20 +1,16 @@
 //! The feeds of `latest` and `siblings` tables.
 
-use quoit_core::Effect;
-use quoit_core::event::Event;
 use quoit_core::peer::{AskPromise, PeerMessage};
 use quoit_core::tasks::Offer;
+use quoit_protocol::TableChange;
 use quoit_protocol::feed::EventKind;
-use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
 use quoit_ring::tracking::Lane;
 use quoit_ring::{ConflictPolicy, HybridTime, Level, TableOptions};
 
 use super::{Tracked, feed};
 use crate::closings::{finish, often};
 use crate::removals::begin_joining;
-use crate::world::{Put, World, delete, key, named, node, options, put};
-
-const POLICIES: [ConflictPolicy; 2] = [ConflictPolicy::Latest, ConflictPolicy::Siblings];
+use crate::world::{POLICIES, Put, World, delete, keep_hints, key, named, node, options, put};
 
 fn tracked(seed: u64, policy: ConflictPolicy) -> Tracked {
     Tracked::in_world(World::new(seed, 3), policy, vec![feed(1)])
@@ -67,10 +63,7 @@ fn a_publisher_waits_for_the_flag_of_a_replica_in_another_datacenter() {
     it.world.recover_all();
     it.world.run_ms(300);
     let offer = Offer { table: it.table, lane: Lane(0), key: Some(key("k")), events: Vec::new() };
-    it.world.pass_event(
-        node(1),
-        Event::Peer { from: node(4), request: 0, message: Box::new(offer).into() },
-    );
+    it.world.tell(node(4), node(1), Box::new(offer));
     // No due job reports the key yet.
     it.world.run_ms(650);
     assert_eq!(it.shown_events(), ["put k:  -> v"]);
@@ -141,17 +134,16 @@ fn neither_repair_nor_a_join_publishes_a_key_again() {
 
 #[test]
 fn a_write_that_only_a_fallback_holds_is_published_after_the_handoff() {
-    let mut world = World::with(6, 5, |config| config.hint_bytes_max = 1 << 20);
+    let mut world = World::with(6, 5, keep_hints);
     world.form();
     let options = TableOptions { sloppy: true, ..options(ConflictPolicy::Siblings) };
     let (name, datacenters, tracking) = ("t".to_owned(), Vec::new(), vec![feed(1)]);
     let change = TableChange::CreateTracked { name, options, datacenters, tracking };
-    let request = world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    assert!(matches!(world.wait(request), ClientResponse::Record(_)));
+    world.change_tables(node(1), change);
     world.run_ms(1_000);
     let mut it = Tracked { table: world.record(node(1)).table("t").expect("just made").id, world };
     let primaries = it.world.primaries(it.table, "k");
-    let fallback = it.world.ids().into_iter().find(|id| !primaries.contains(id)).expect("two are");
+    let fallback = it.world.outsiders(it.table, "k")[0];
     primaries.iter().for_each(|id| it.world.isolate(*id));
     it.world.put(fallback, it.table, put("k", "v")).expect("two fallbacks are a sloppy quorum");
     it.world.run_ms(1_000);
@@ -195,12 +187,6 @@ fn a_replica_promises_no_settled_time_after_a_change_that_the_feed_lacks() {
 
 /// The answer of node 1 to a message from node 2.
 fn answer(world: &mut World, message: PeerMessage) -> PeerMessage {
-    world.seen = Some(Vec::new());
-    world.pass_event(node(1), Event::Peer { from: node(2), request: 99, message });
-    world.run_ms(500);
-    let answer = |(_, effect)| match effect {
-        Effect::ToPeer { request: 99, message, .. } if message.is_answer() => Some(message),
-        _ => None,
-    };
-    world.seen.take().expect("set above").into_iter().find_map(answer).expect("it is answered")
+    let answers = world.answers_to_peer(node(1), message, 500);
+    answers.into_iter().find(PeerMessage::is_answer).expect("it is answered")
 }

@@ -5,17 +5,15 @@ mod placements;
 
 use std::collections::BTreeSet;
 
-use quoit_core::peer::PeerMessage;
-use quoit_core::{CoreConfig, Effect};
+use quoit_core::CoreConfig;
 use quoit_protocol::feed::sweep_entry;
 use quoit_protocol::index::IndexedValue;
-use quoit_protocol::status::NodeStatus;
-use quoit_protocol::{AskStatus, ChangeTables, ClientResponse, FailureCode, Key, TableChange};
+use quoit_protocol::{ChangeTables, ClientResponse, FailureCode, Key, TableChange};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, Phase, TrackingChange};
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableOptions};
 
 use super::{Tracked, feed};
-use crate::membership::{move_seat, others, vnode_of};
+use crate::membership::move_seat;
 use crate::world::{Put, World, delete, key, named, node, options, put};
 
 /// Nothing but rounds brings the replicas of a key together.
@@ -45,8 +43,7 @@ fn request_change(
     tracking: Vec<TrackingChange>,
 ) -> ClientResponse {
     let change = TableChange::Track { name: name.to_owned(), tracking, since: Epoch(0) };
-    let request = world.send(at, ChangeTables { change, deadline_ms: 10_000 });
-    world.wait(request)
+    world.try_change_tables(at, change)
 }
 
 /// A table that is not tracked yet, in a record that needs no more check of the members' versions.
@@ -75,8 +72,7 @@ fn phases(it: &Tracked, at: NodeId) -> Vec<Phase> {
 fn finish_sweeps(it: &mut Tracked) {
     let table = it.table;
     it.world.run_until("the sweeps have ended", |world| {
-        let running: Vec<NodeId> =
-            world.ids().into_iter().filter(|id| world.is_running(*id)).collect();
+        let running = world.running_ids();
         let record = world.record(running[0]);
         let tracking = record.table_by_id(table).and_then(|table| table.tracking.as_ref());
         running.iter().all(|id| world.record(*id).epoch == record.epoch)
@@ -84,39 +80,20 @@ fn finish_sweeps(it: &mut Tracked) {
     });
 }
 
-fn status(it: &mut Tracked, at: NodeId) -> NodeStatus {
-    let request = it.world.send(at, AskStatus {});
-    let ClientResponse::Status(status) = it.world.wait(request) else { panic!("no status") };
-    *status
-}
-
 /// The problems of all running nodes, as one text.
 fn problems(it: &mut Tracked) -> String {
-    let running: Vec<NodeId> =
-        it.world.ids().into_iter().filter(|id| it.world.is_running(*id)).collect();
-    running.into_iter().flat_map(|id| status(it, id).problems).collect::<Vec<_>>().join("\n")
+    let running = it.world.running_ids();
+    running.into_iter().flat_map(|id| it.world.status(id).problems).collect::<Vec<_>>().join("\n")
 }
 
 fn progress(it: &mut Tracked, at: NodeId) -> Option<u64> {
     let name = sweep_entry(it.table);
-    status(it, at)
-        .counters
-        .into_iter()
-        .find(|(other, _)| *other == name)
-        .map(|(_, permille)| permille)
-}
-
-fn first_coordinator(it: &Tracked, partition: &[u8]) -> NodeId {
-    let record = it.world.record(node(1));
-    let (token, table) =
-        (record.token(partition), record.table_by_id(it.table).expect("it exists"));
-    let mut nodes =
-        record.register_coordinators(record.vnodes.vnode_of(token), table.placement(), token);
-    nodes.next().expect("a key has replicas")
+    let counters = it.world.status(at).counters;
+    counters.into_iter().find(|(other, _)| *other == name).map(|(_, permille)| permille)
 }
 
 fn sweeper(it: &Tracked) -> NodeId {
-    first_coordinator(it, &it.table.0.to_be_bytes())
+    it.first_coordinator(&it.table.0.to_be_bytes())
 }
 
 fn write_documents(it: &mut Tracked, count: usize) {
@@ -157,7 +134,7 @@ fn check_indexes(it: &mut Tracked) -> usize {
 fn key_of_last_replica(it: &Tracked) -> (&'static str, NodeId, [NodeId; 2]) {
     let mut keys = (0..).map(named).map(|name| (name, it.world.primaries(it.table, name)));
     let (name, nodes) = keys
-        .find(|(name, nodes)| first_coordinator(it, name.as_bytes()) == nodes[2])
+        .find(|(name, nodes)| it.first_coordinator(name.as_bytes()) == nodes[2])
         .expect("a third of them");
     (name, nodes[2], [nodes[0], nodes[1]])
 }
@@ -167,11 +144,7 @@ fn write_to_one_replica(it: &mut Tracked, holder: NodeId, write: Put) {
     let name = write.key;
     it.world.seen = Some(Vec::new());
     let request = it.world.send_put(holder, it.table, write);
-    it.world.run_until("the state is sent", |world| {
-        let mut effects = world.seen.iter().flatten();
-        effects
-            .any(|(_, it)| matches!(it, Effect::ToPeer { message: PeerMessage::AcceptKey(_), .. }))
-    });
+    it.wait_for_proposal();
     it.world.isolate(holder);
     it.world.seen = None;
     assert!(it.world.written(request).is_err_and(|failure| failure.unknown));
@@ -313,11 +286,9 @@ fn a_sweep_waits_until_a_former_owner_has_handed_its_keys_over() {
         .find(|name| !it.world.primaries(table, name).contains(&sweeper))
         .expect("some are");
     it.world.put(node(1), table, put(name, "v")).expect("all nodes run");
-    let (vnode, former) = (vnode_of(&it.world, name), it.world.primaries(table, name)[2]);
-    let learner = others(&it.world, table, name)
-        .into_iter()
-        .find(|id| *id != sweeper)
-        .expect("two are no owners");
+    let (vnode, former) = (it.world.vnode_of(name), it.world.primaries(table, name)[2]);
+    let outsiders = it.world.outsiders(table, name);
+    let learner = outsiders.into_iter().find(|id| *id != sweeper).expect("two are no owners");
     move_seat(&mut it.world, vnode, learner);
     it.world.run_until("the seat has moved", |world| !world.record(former).has_seat(former, vnode));
     let owners: Vec<NodeId> = it.world.record(former).primaries(vnode, 3).collect();

@@ -39,10 +39,7 @@ impl Tracked {
 
     /// The nodes in the order in which they become the lane's publisher.
     fn publishers_in_order(&self) -> Vec<NodeId> {
-        let record = self.world.record(node(1));
-        let token = record.token(&lane_partition(self.table, Lane(0)));
-        let placement = record.table_by_id(self.table).expect("it exists").placement();
-        record.register_coordinators(record.vnodes.vnode_of(token), placement, token).collect()
+        self.world.coordinators(self.table, &lane_partition(self.table, Lane(0)))
     }
 
     /// Writes these keys, so that each has a batch of its own.
@@ -146,8 +143,7 @@ fn discarded_events_end_their_reads_and_the_next_feed_is_read_at_once() {
     for change in [TrackingChange::DiscardEvents, feed(1)] {
         let (name, since) = ("t".to_owned(), it.world.record(node(1)).epoch);
         let change = TableChange::Track { name, tracking: vec![change], since };
-        let request = it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-        assert!(matches!(it.world.wait(request), ClientResponse::Record(_)));
+        it.world.change_tables(node(1), change);
         it.world.run_ms(2_000);
     }
     assert_eq!(it.lane_page(parked).map(|page| page.outcome), Ok(LaneOutcome::Expired));
@@ -312,8 +308,6 @@ fn a_side_without_the_voters_keeps_events_for_the_longest_retention() {
         let state = it.lane_state(Lane(0));
         (state.expires.wall().0 - state.made_until.wall().0 + 60_000) / Feed::RETENTION_MS
     };
-    for other in it.world.ids().into_iter().filter(|id| !side.contains(id)) {
-        side.iter().for_each(|away| it.world.cut(*away, other));
-    }
+    it.world.cut_off(&side);
     assert_eq!([write(&mut it), write(&mut it)], [30, 1], "days while cut off, and afterwards");
 }

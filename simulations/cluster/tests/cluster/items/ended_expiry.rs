@@ -24,8 +24,7 @@ impl Client {
         let mut schema = self.schema();
         schema.expiry_attribute = attribute.map(str::to_owned);
         let change = self.replacement(schema);
-        let request = self.world.send(at, ChangeTables { change, deadline_ms: 10_000 });
-        assert!(matches!(self.world.wait(request), ClientResponse::Record(_)));
+        self.world.change_tables(at, change);
         self.world.run_ms(100);
     }
 
@@ -42,13 +41,6 @@ impl Client {
         self.world.run_until("the index is active", |world| index(world).phase == Phase::Active);
         self.world.run_ms(100);
         index(&self.world).id
-    }
-
-    /// Leaves these nodes connected only to each other.
-    fn cut_off(&mut self, side: [NodeId; 2]) {
-        for other in self.world.ids().into_iter().filter(|id| !side.contains(id)) {
-            side.into_iter().for_each(|away| self.world.cut(away, other));
-        }
     }
 
     fn export_at(&self, level: Level) -> Export {
@@ -163,7 +155,7 @@ fn a_majority_of_replicas_that_is_cut_off_deletes_nothing_by_itself() {
     let mut client = Client::with_expiring(5, 1);
     client.add_index("text");
     let [first, second, third] = client.coordinators();
-    client.cut_off([first, second]);
+    client.world.cut_off(&[first, second]);
     client.set_attribute(third, None);
     client.world.run_ms(12_000 + RULES_LEASE_MS);
     client.world.recover_all();
@@ -176,7 +168,7 @@ fn a_majority_of_replicas_serves_an_expired_item_without_the_voters() {
     for is_edit in [false, true] {
         let mut client = Client::with_expiring(5, 1);
         let [first, second, _] = client.coordinators();
-        client.cut_off([first, second]);
+        client.world.cut_off(&[first, second]);
         client.world.run_ms(12_000 + RULES_LEASE_MS);
         if is_edit {
             let edit = client.begin(only_if(add_one(), "attribute_not_exists(id)"));
@@ -227,8 +219,7 @@ fn a_scan_of_all_replicas_does_not_pass_over_an_outdated_expiry_on_one_of_them()
     client.world.recover_all();
     client.world.run_until("all follow", |it| it.record(first).epoch == it.record(second).epoch);
     let page = (0..10).find_map(|_| {
-        let request = client.world.send(node(1), client.export_at(Level::All));
-        let answer = client.world.wait(request);
+        let answer = client.world.ask(node(1), client.export_at(Level::All));
         client.world.run_ms(100);
         if let ClientResponse::Page(page) = answer { Some(page) } else { None }
     });

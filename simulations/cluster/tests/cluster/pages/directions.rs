@@ -9,7 +9,7 @@ use quoit_ring::NodeId;
 use quoit_storage::engine::Direction;
 
 use super::*;
-use crate::membership::{move_seat, vnode_of};
+use crate::membership::move_seat;
 
 const POLICIES: [ConflictPolicy; 3] =
     [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register];
@@ -40,7 +40,7 @@ impl Scanner {
 
     fn first_page(self, world: &mut World) -> Result<Page, Failure> {
         let request = self.send(world, b"", None);
-        page_of(world, request)
+        world.page(request)
     }
 
     /// The sort key and the length of the value of each item in a range, from as many pages as it takes.
@@ -48,7 +48,7 @@ impl Scanner {
         let (mut all, mut from, mut to) = (Vec::new(), vec![sorts.start], vec![sorts.end]);
         loop {
             let request = self.send(world, &from, Some(&to));
-            let page = page_of(world, request).expect("a quorum is up");
+            let page = world.page(request).expect("a quorum is up");
             assert!(page.items.len() <= self.limit as usize, "no more than was asked for");
             all.extend(page.items.iter().map(|it| (it.key.sort[0], it.siblings[0].value.len())));
             match (page.after, self.direction) {
@@ -58,22 +58,6 @@ impl Scanner {
             }
         }
     }
-}
-
-fn page_of(world: &mut World, request: u64) -> Result<Page, Failure> {
-    match world.wait(request) {
-        ClientResponse::Page(page) => Ok(page),
-        ClientResponse::Failure(failure) => Err(failure),
-        other => panic!("no answer to a scan: {other:?}"),
-    }
-}
-
-/// Writes an item, and returns the context that covers it.
-fn write_item(world: &mut World, at: NodeId, table: TableId, sort: u8, put: Put) -> Bytes {
-    let mut write = world.write(at, table, put);
-    write.key.sort = Bytes::copy_from_slice(&[sort]);
-    let request = world.send(at, write);
-    world.written(request).expect("a quorum is up").context
 }
 
 /// Writes 45 items, of which each replica misses a third. Some are deleted and some have expired. Returns the lengths
@@ -183,7 +167,7 @@ fn descending_pages_are_refused_while_a_replica_runs_an_older_version() {
     let (mut world, table) = World::with_table(6, 4, options(ConflictPolicy::Latest));
     write_item(&mut world, node(1), table, 0, put("p", "v"));
     let primaries = world.primaries(table, "p");
-    let other = world.ids().into_iter().find(|id| !primaries.contains(id)).expect("N is 3");
+    let other = world.outsiders(table, "p")[0];
     let descending =
         Scanner { at: primaries[0], table, direction: Direction::Descending, limit: 5 };
     let ascending = Scanner { direction: Direction::Ascending, ..descending };
@@ -214,9 +198,9 @@ fn descending_pages_are_complete_while_their_virtual_node_moves() {
         write_item(&mut world, node(1), table, sort, change);
     }
     let primaries = world.primaries(table, "p");
-    let other = world.ids().into_iter().find(|id| !primaries.contains(id)).expect("N is 3");
+    let other = world.outsiders(table, "p")[0];
     let scanner = Scanner { at: primaries[0], table, direction: Direction::Descending, limit: 1 };
-    let vnode = vnode_of(&world, "p");
+    let vnode = world.vnode_of("p");
     move_seat(&mut world, vnode, other);
     // Each page takes several stretches, and one page follows the other. So new configurations meet scans midway.
     let mut pages = 0;

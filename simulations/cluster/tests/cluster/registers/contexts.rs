@@ -3,7 +3,7 @@
 use quoit_protocol::change::{RULES_LEASE_MS, bind_context};
 
 use super::*;
-use crate::world::{WEST_AND_EAST, delete};
+use crate::world::{WEST_AND_EAST, delete, repair_seldom};
 
 /// Time after which a deletion has been settled and garbage-collected.
 const COLLECTED_MS: u64 = 45 * 60_000;
@@ -57,7 +57,7 @@ fn a_false_condition_waits_for_a_slow_replica_that_holds_the_state() {
 #[ignore = "slow: .ci/run scenarios"]
 fn the_context_of_an_absent_key_does_not_fit_again_after_a_write_a_deletion_and_garbage_collection()
 {
-    let mut client = Client::of(World::with(1, 3, |config| config.repair_interval_ms = 20_000), 3);
+    let mut client = Client::of(World::with(1, 3, repair_seldom), 3);
     let (at, table) = (node(1), client.table);
     let of_read = client.world.get(at, table, "k").expect("all are up").context;
     let of_refusal = client.put_at(at, KeyCondition::Present, "v").context;
@@ -87,10 +87,7 @@ fn a_bound_context_fits_only_while_its_record_is_certainly_in_force() {
     let present = client.world.record(at).epoch;
     assert!(!fits(&mut client, earlier));
     assert!(fits(&mut client, present));
-    for other in client.world.ids().into_iter().filter(|id| ![at, second].contains(id)) {
-        client.world.cut(at, other);
-        client.world.cut(second, other);
-    }
+    client.world.cut_off(&[at, second]);
     client.world.run_ms(RULES_LEASE_MS);
     assert!(!fits(&mut client, present));
 }

@@ -6,8 +6,8 @@ use quoit_protocol::transaction::{STEPS_MAX, StepVerdict, TransactionVerdict, Wo
 use quoit_ring::NodeId;
 
 use super::Bank;
-use crate::membership::{finish, move_seat, others, vnode_of};
-use crate::world::{Put, WEST_AND_EAST, World, node, put};
+use crate::membership::{finish, move_seat};
+use crate::world::{Put, WEST_AND_EAST, World, node, put, repair_often};
 
 const MIB: usize = 1 << 20;
 
@@ -19,10 +19,9 @@ fn put_both(bank: &mut Bank, at: NodeId, value: &str) {
 
 #[test]
 fn a_try_commits_although_its_keys_have_moved_since_the_prepare() {
-    let mut bank =
-        Bank::in_world(World::with(1, 4, |config| config.repair_interval_ms = 2_000)).open();
+    let mut bank = Bank::in_world(World::with(1, 4, repair_often)).open();
     let it = bank.prepared(600_000);
-    let (vnode, learner) = (vnode_of(&bank.world, "a"), others(&bank.world, bank.table, "a")[0]);
+    let (vnode, learner) = (bank.world.vnode_of("a"), bank.world.outsiders(bank.table, "a")[0]);
     move_seat(&mut bank.world, vnode, learner);
     finish(&mut bank.world);
     let moved = bank.world.stored(learner, bank.table, "a").expect("the move has ended");
@@ -36,7 +35,7 @@ fn a_try_commits_although_its_keys_have_moved_since_the_prepare() {
 #[ignore = "slow: .ci/run scenarios"]
 fn a_committed_try_takes_effect_although_a_replica_loses_its_disk() {
     for lost in [1, 2, 3].map(node) {
-        let mut bank = Bank::opened_with(2, |config| config.repair_interval_ms = 2_000);
+        let mut bank = Bank::opened_with(2, repair_often);
         let it = bank.prepared(1_000);
         assert!(bank.commit(&it));
         bank.world.wipe(lost);
@@ -54,7 +53,7 @@ fn a_call_over_two_datacenters_commits_in_one_try_and_changes_nothing_while_they
     put_both(&mut bank, node(5), "new");
     bank.world.run_ms(3_000);
     assert!(bank.world.ids().iter().all(|id| bank.world.core(*id).counters().aborted_tries == 0));
-    (1..=3).for_each(|west| (4..=6).for_each(|east| bank.world.cut(node(west), node(east))));
+    bank.world.cut_datacenters();
     let request = bank.send(node(1), vec![bank.put("a", "cut"), bank.put("b", "cut")]);
     let failure = bank.wait(request).expect_err("neither side has a majority");
     assert_eq!((failure.code, failure.unknown), (FailureCode::Unavailable, false));

@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use quoit_core::CoreConfig;
-use quoit_core::peer::{PeerHead, PeerMerge};
+use quoit_core::peer::PeerHead;
 use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::transaction::TransactionVerdict;
-use quoit_protocol::{FailureCode, Head, value_checksum};
+use quoit_protocol::{FailureCode, value_checksum};
 use quoit_ring::NodeId;
 use quoit_storage::codec;
 use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
 
 use super::Bank;
 use super::tries::{ScriptedTry, another};
-use crate::world::{Put, key, node, put, values};
+use crate::world::{Put, merge_of, node, put, values};
 
 fn with_repair(config: &mut CoreConfig) {
     config.repair_interval_ms = 500;
@@ -41,13 +41,9 @@ fn write_blindly(bank: &mut Bank, replica: NodeId) -> SiblingSet {
 
 /// Has a replica merge a state of the key "a", as repair does.
 fn send_copy(bank: &mut Bank, replica: NodeId, state: &SiblingSet) {
-    let Head { table, vnode, configuration, deadline_ms, trace, .. } =
-        bank.world.head(replica, bank.table, b"a");
     let time = state.vector().greatest();
-    let head = PeerHead { table, vnode, configuration, time, deadline_ms, trace };
-    let (key, set, values) = (key("a"), codec::encode(state), Vec::new());
-    let merge =
-        PeerMerge { head, key, set, rebuild: false, values, stands_in_for: None, floor: None };
+    let head = PeerHead { time, ..bank.world.peer_head(replica, bank.table, b"a") };
+    let merge = merge_of(head, "a", codec::encode(state));
     let request = bank.world.send_as_peer(another(replica), replica, merge.into());
     bank.world.wait_for_peer(request);
 }

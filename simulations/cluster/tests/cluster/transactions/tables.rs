@@ -1,20 +1,17 @@
 //! Tables that are dropped while they keep the decisions of transactions.
 
-use quoit_protocol::members::MembersChange;
-use quoit_protocol::status::AskStatus;
+use quoit_protocol::TableChange;
 use quoit_protocol::transaction::{IDEMPOTENCY_MS, Step, Transact, TransactionVerdict};
-use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
 use quoit_ring::layout::Stage;
 use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::Bank;
-use crate::closings::{change, often};
+use crate::closings::often;
 use crate::world::{World, node, options};
 
 fn drop_table(world: &mut World, at: NodeId) {
     let change = TableChange::Drop { name: "t".to_owned() };
-    let request = world.send(at, ChangeTables { change, deadline_ms: 10_000 });
-    assert!(matches!(world.wait(request), ClientResponse::Record(_)));
+    world.change_tables(at, change);
 }
 
 fn has_retired(world: &World, at: NodeId) -> bool {
@@ -35,8 +32,7 @@ fn the_decisions_of_a_dropped_table_stay_until_their_commits_are_released() {
     bank.world.crash(replica, false);
     drop_table(&mut bank.world, at);
     bank.world.run_ms(11_000);
-    let request = bank.world.send(at, AskStatus {});
-    let ClientResponse::Status(status) = bank.world.wait(request) else { panic!("no status") };
+    let status = bank.world.status(at);
     bank.world.recover_all();
     bank.world.run_until("the table is removed", |world| !has_retired(world, at));
     bank.world.run_ms(3_000);
@@ -50,7 +46,7 @@ fn the_decisions_of_a_dropped_table_stay_until_their_commits_are_released() {
 fn the_decisions_of_a_dropped_table_go_although_a_member_is_down_and_free_their_seats() {
     let mut bank = Bank::in_world(World::sized(2, 5, 4, often));
     bank.run(node(1), vec![bank.add("a", -1), bank.add("b", 1)]);
-    rescale(&mut bank, 5);
+    bank.world.rescale(bank.table, 5);
     bank.world
         .run_until("N is 5", |world| world.record(node(2)).tables[0].options.replication == 5);
     bank.world.run_until("the change ends", |world| world.record(node(2)).rescaling().is_none());
@@ -64,11 +60,6 @@ fn the_decisions_of_a_dropped_table_go_although_a_member_is_down_and_free_their_
     bank.world.end();
 }
 
-fn rescale(bank: &mut Bank, replicas: u8) {
-    change(&mut bank.world, 1, MembersChange::StageReplicas(bank.table, replicas.into()));
-    change(&mut bank.world, 1, MembersChange::Rescale(vec![(bank.table, replicas.into())]));
-}
-
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
@@ -80,7 +71,7 @@ fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
         let replica = bank.world.primaries(other, "b")[0];
         let at = node(replica.0 % 5 + 1);
         bank.run(at, vec![bank.add("a", 0), Step { table: other, ..bank.add("b", 0) }]);
-        rescale(&mut bank, replicas);
+        bank.world.rescale(bank.table, replicas);
         bank.world.run_until("the steps begin", |world| {
             world.record(at).rescaling().is_some_and(|it| it.stage == Stage::Stepping)
         });
@@ -113,7 +104,7 @@ fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
     let verdict = |bank: &mut Bank, request| bank.wait(request).expect("all are up").verdict;
     let first = send(&mut bank, "first", other, 1);
     assert_eq!(verdict(&mut bank, first), TransactionVerdict::Done);
-    rescale(&mut bank, 4);
+    bank.world.rescale(bank.table, 4);
     bank.world.run_until("N has changed", |world| {
         world.ids().iter().all(|id| world.record(*id).rescaling().is_none())
     });
@@ -131,7 +122,7 @@ fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
 fn a_late_repetition_does_not_pay_again_what_another_home_has_forgotten() {
     let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
     let other = bank.world.table("other", options(ConflictPolicy::Register));
-    rescale(&mut bank, 4);
+    bank.world.rescale(bank.table, 4);
     bank.world.run_until("N has changed", |world| {
         world.ids().iter().all(|id| world.record(*id).rescaling().is_none())
     });

@@ -2,7 +2,7 @@
 
 use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::transaction::TransactionVerdict;
-use quoit_protocol::{ChangeTables, ClientResponse, FailureCode, TableChange};
+use quoit_protocol::{FailureCode, TableChange};
 use quoit_ring::Epoch;
 use quoit_ring::tracking::{IndexDefinition, Lane};
 
@@ -88,8 +88,7 @@ fn a_feed_and_an_index_that_come_while_a_key_has_an_intent_get_its_write() {
         bank.prepare(&mut it, bank.put("k", &order("ann", 1)));
         let change =
             TableChange::Track { name: "t".to_owned(), tracking: tracking(index), since: Epoch(0) };
-        let request = bank.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-        assert!(matches!(bank.world.wait(request), ClientResponse::Record(_)));
+        bank.world.change_tables(node(1), change);
         bank.world.run_until("the sweeps have ended", |world| {
             let tracking = |id| world.record(id).table("t")?.tracking.clone();
             world

@@ -45,25 +45,18 @@ impl Bank {
 
     /// Makes a plain write.
     pub fn write(&mut self, name: &'static str, value: &str) {
-        self.world.put(self.running(), self.table, put(name, value)).expect("a majority is up");
+        let at = self.world.first_running();
+        self.world.put(at, self.table, put(name, value)).expect("a majority is up");
     }
 
     /// The nodes that may coordinate a key of the table, the preferred one first.
     pub fn coordinators(&self, name: &str) -> [NodeId; 3] {
-        self.coordinators_in(self.table, &key(name)).try_into().expect("N is 3")
-    }
-
-    fn coordinators_in(&self, table: TableId, key: &Key) -> Vec<NodeId> {
-        let record = self.world.record(self.running());
-        let placement = record.table_by_id(table).expect("a table").placement();
-        let token = record.token(&key.partition);
-        record.register_coordinators(record.vnodes.vnode_of(token), placement, token).collect()
+        self.world.coordinators(self.table, name.as_bytes()).try_into().expect("N is 3")
     }
 
     /// The greatest hybrid time of the nodes that run.
     pub fn latest_time(&mut self) -> HybridTime {
-        let mut running = self.world.ids();
-        running.retain(|id| self.world.is_running(*id));
+        let running = self.world.running_ids();
         running.into_iter().map(|id| self.time_of(id)).max().expect("a node runs")
     }
 
@@ -139,7 +132,7 @@ impl Bank {
         (table, key): (TableId, Key),
         task: TransactionTask,
     ) -> u64 {
-        let mut coordinators = to.into_iter().chain(self.coordinators_in(table, &key));
+        let mut coordinators = to.into_iter().chain(self.world.coordinators(table, &key.partition));
         let to = coordinators.find(|id| self.world.is_running(*id)).expect("a replica runs");
         let head = Head { deadline_ms: 5_000, ..self.world.head(to, table, &key.partition) };
         let task = Box::new(PeerTask { head, key, task: KeyTask::Transaction(task) });

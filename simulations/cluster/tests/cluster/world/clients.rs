@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quoit_core::peer::PeerMessage;
 use quoit_core::{ConnectionId, Event};
 use quoit_protocol::rights::Rights;
 use quoit_protocol::{
-    ChangeTables, ClientRequest, ClientResponse, Expiry, Export, ExportSpan, Failure, Get, Got,
-    Head, Key, Page, Scan, Seen, TableChange, Write, WriteId, Written, value_checksum,
+    ClientRequest, ClientResponse, Expiry, Export, ExportSpan, Failure, Get, Got, Head, Key, Page,
+    Scan, Seen, Write, WriteId, Written, value_checksum,
 };
 use quoit_ring::{
     ClusterRecord, ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex,
@@ -106,19 +105,10 @@ impl World {
         self.answers[&request].clone()
     }
 
-    /// Gives a node a request in the name of another one, which ignores the answer. Returns the number for [`World::wait_for_peer`].
-    pub fn send_as_peer(&mut self, from: NodeId, to: NodeId, message: PeerMessage) -> u64 {
-        self.next_request += 1;
-        // No node counts its own requests up to this number.
-        let request = 1 << 62 | self.next_request;
-        self.peer_answers.insert(request, None);
-        self.pass_event(to, Event::Peer { from, request, message });
-        request
-    }
-
-    pub fn wait_for_peer(&mut self, request: u64) -> PeerMessage {
-        self.run_until("an answer to a peer", |world| world.peer_answers[&request].is_some());
-        self.peer_answers[&request].clone().expect("just answered")
+    /// Sends a request and waits for its answer.
+    pub fn ask(&mut self, id: NodeId, message: impl Into<ClientRequest>) -> ClientResponse {
+        let request = self.send(id, message);
+        self.wait(request)
     }
 
     /// Waits until every node has a record and its lease.
@@ -127,19 +117,6 @@ impl World {
             world.ids().iter().all(|id| world.core(*id).record().is_some())
         });
         self.run_ms(100);
-    }
-
-    /// Creates a table and waits until all running nodes know it.
-    pub fn table(&mut self, name: &str, options: TableOptions) -> TableId {
-        let change = TableChange::Create { name: name.to_owned(), options };
-        let at = self.ids()[0];
-        let request = self.send(at, ChangeTables { change, deadline_ms: 10_000 });
-        let ClientResponse::Record(_) = self.wait(request) else { panic!("no table") };
-        let knows = |world: &Self, id| world.record(id).table(name).is_some();
-        self.run_until("the table is known", |world| {
-            world.ids().iter().all(|id| !world.is_running(*id) || knows(world, *id))
-        });
-        self.record(at).table(name).expect("just made").id
     }
 
     pub fn write(&self, id: NodeId, table: TableId, put: Put) -> Write {
@@ -205,7 +182,17 @@ impl World {
     }
 
     pub fn get(&mut self, id: NodeId, table: TableId, name: &str) -> Result<Got, Failure> {
-        let request = self.send_get(id, table, name, Level::Quorum);
+        self.get_at(id, table, name, Level::Quorum)
+    }
+
+    pub fn get_at(
+        &mut self,
+        id: NodeId,
+        table: TableId,
+        name: &str,
+        level: Level,
+    ) -> Result<Got, Failure> {
+        let request = self.send_get(id, table, name, level);
         self.got(request)
     }
 
@@ -214,7 +201,7 @@ impl World {
         values(&self.get(id, table, name).expect("a quorum answers"))
     }
 
-    fn page(&mut self, request: u64) -> Result<Page, Failure> {
+    pub fn page(&mut self, request: u64) -> Result<Page, Failure> {
         match self.wait(request) {
             ClientResponse::Page(page) => Ok(page),
             ClientResponse::Failure(failure) => Err(failure),
@@ -224,10 +211,14 @@ impl World {
 
     /// A cluster of `nodes` nodes with one table.
     pub fn with_table(seed: u64, nodes: u64, options: TableOptions) -> (Self, TableId) {
-        let mut world = Self::new(seed, nodes);
-        world.form();
-        let table = world.table("t", options);
-        (world, table)
+        Self::new(seed, nodes).and_table(options)
+    }
+
+    /// Waits until the cluster has formed, and creates the table `t`.
+    pub fn and_table(mut self, options: TableOptions) -> (Self, TableId) {
+        self.form();
+        let table = self.table("t", options);
+        (self, table)
     }
 
     /// Reads a page of the items of a partition key, beginning at a sort key.
@@ -292,10 +283,6 @@ impl World {
         keys
     }
 
-    pub(super) fn running(&self) -> NodeId {
-        self.ids().into_iter().find(|id| self.is_running(*id)).expect("one runs")
-    }
-
     pub fn stored_key(&self, id: NodeId, table: TableId, name: &str) -> StoredKey {
         let token = self.record(id).token(name.as_bytes());
         StoredKey::new(token, table, name.as_bytes(), b"").expect("short")
@@ -303,9 +290,27 @@ impl World {
 
     /// The primaries of a key, in the order of the preference list.
     pub fn primaries(&self, table: TableId, name: &str) -> Vec<NodeId> {
-        let record = self.record(self.running());
+        let record = self.record(self.first_running());
         let placement = record.table_by_id(table).expect("a table").placement();
-        let vnode = record.vnodes.vnode_of(record.token(name.as_bytes()));
-        record.primaries(vnode, placement).collect()
+        record.primaries(self.vnode_of(name), placement).collect()
+    }
+
+    /// The nodes that are no primaries of a key.
+    pub fn outsiders(&self, table: TableId, name: &str) -> Vec<NodeId> {
+        let primaries = self.primaries(table, name);
+        self.ids().into_iter().filter(|id| !primaries.contains(id)).collect()
+    }
+
+    /// The nodes that may coordinate a partition key of a `register` table, the preferred one first.
+    pub fn coordinators(&self, table: TableId, partition: &[u8]) -> Vec<NodeId> {
+        let record = self.record(self.first_running());
+        let placement = record.table_by_id(table).expect("a table").placement();
+        let token = record.token(partition);
+        record.register_coordinators(record.vnodes.vnode_of(token), placement, token).collect()
+    }
+
+    pub fn vnode_of(&self, name: &str) -> VnodeIndex {
+        let record = self.record(self.first_running());
+        record.vnodes.vnode_of(record.token(name.as_bytes()))
     }
 }

@@ -48,6 +48,20 @@ impl World {
         self.ids().into_iter().filter(|other| *other != id).for_each(|other| self.cut(id, other));
     }
 
+    /// Leaves these nodes connected only to each other.
+    pub fn cut_off(&mut self, side: &[NodeId]) {
+        for other in self.ids().into_iter().filter(|id| !side.contains(id)) {
+            side.iter().for_each(|away| self.cut(*away, other));
+        }
+    }
+
+    /// Cuts all links between the datacenters of [`super::WEST_AND_EAST`].
+    pub fn cut_datacenters(&mut self) {
+        for west in 1..=3 {
+            (4..=6).for_each(|east| self.cut(NodeId(west), NodeId(east)));
+        }
+    }
+
     /// Restores all links and starts all nodes that are not running.
     pub fn recover_all(&mut self) {
         for block in std::mem::take(&mut self.cuts).into_iter().flat_map(|it| blocks(it.0, it.1)) {

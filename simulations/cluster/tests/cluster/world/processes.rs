@@ -69,6 +69,12 @@ impl World {
         }
     }
 
+    /// Ends a node's process like [`World::crash`], and starts the node again at once.
+    pub fn restart(&mut self, id: NodeId, power: bool) {
+        self.crash(id, power);
+        self.start(id);
+    }
+
     /// Ends a node's process and gives its machine an empty disk.
     pub fn wipe(&mut self, id: NodeId) {
         self.crash(id, false);

@@ -20,8 +20,8 @@ impl World {
 
     /// The durable set of a key on a replica; `None` if the key is incomplete there.
     pub fn stored(&mut self, id: NodeId, table: TableId, name: &str) -> Option<SiblingSet> {
-        let key = self.stored_key(self.running(), table, name);
-        let record = self.record(self.running());
+        let key = self.stored_key(self.first_running(), table, name);
+        let record = self.record(self.first_running());
         let placement = record.table_by_id(table).map_or(Placement::NONE, Table::placement);
         match self.worker(id).reader.for_placement(placement).read(&key) {
             Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
@@ -31,10 +31,9 @@ impl World {
 
     /// The state with the greatest ballot that a running node holds under a key of a `register` table.
     pub fn latest_state(&mut self, table: TableId, key: &Key) -> SiblingSet {
-        let token = self.record(self.running()).token(&key.partition);
+        let token = self.record(self.first_running()).token(&key.partition);
         let key = StoredKey::new(token, table, &key.partition, &key.sort).expect("a short key");
-        let running: Vec<NodeId> =
-            self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
+        let running = self.running_ids();
         let states = running.into_iter().filter_map(|id| match self.worker(id).reader.read(&key) {
             Found::Set(set) => Some(codec::decode(&set).expect("it was checked")),
             Found::Unreadable => None,
@@ -80,22 +79,21 @@ impl World {
 
     /// [`World::keys`] of all running nodes together.
     pub fn keys_anywhere(&mut self, table: TableId) -> BTreeSet<Key> {
-        let running: Vec<NodeId> =
-            self.ids().into_iter().filter(|id| self.is_running(*id)).collect();
-        running.into_iter().flat_map(|id| self.keys(id, table)).collect()
+        self.running_ids().into_iter().flat_map(|id| self.keys(id, table)).collect()
     }
 
     /// Replaces the stored record of a key on a replica by that of another key.
     pub fn misplace(&mut self, id: NodeId, table: TableId, name: &str, other: &str) {
         self.flush(id);
-        let [key, other] = [name, other].map(|name| self.stored_key(self.running(), table, name));
+        let [key, other] =
+            [name, other].map(|name| self.stored_key(self.first_running(), table, name));
         self.machine(id).stores[0].tables.misplace(key.bytes(), other.bytes());
     }
 
     /// Damages an out-of-line value of a key on a replica.
     pub fn damage_value(&mut self, id: NodeId, table: TableId, name: &str) {
         self.flush(id);
-        let key = self.stored_key(self.running(), table, name);
+        let key = self.stored_key(self.first_running(), table, name);
         let set = self.stored(id, table, name).expect("it is readable");
         let dot = set.out_of_line().next().expect("an out-of-line value").dot;
         self.machine(id).stores[0].tables.damage(key.value_key(dot).bytes());
@@ -104,13 +102,13 @@ impl World {
     /// Damages the stored record of a key on a replica.
     pub fn damage(&mut self, id: NodeId, table: TableId, name: &str) {
         self.flush(id);
-        let key = self.stored_key(self.running(), table, name);
+        let key = self.stored_key(self.first_running(), table, name);
         self.machine(id).stores[0].tables.damage(key.bytes());
     }
 
     /// Whether a replica may give up a block of its tables that contains this key.
     pub fn may_give_up(&mut self, id: NodeId, table: TableId, name: &str) -> bool {
-        let first = self.stored_key(self.running(), table, name).bytes().clone();
+        let first = self.stored_key(self.first_running(), table, name).bytes().clone();
         let end = Bytes::from([&first[..], &[0]].concat());
         let now = self.machine(id).now(self.time_us());
         self.core_mut(id).may_give_up(&[first..end], now)
@@ -160,5 +158,16 @@ impl World {
         worker.writer.rotate();
         // A full disk refuses the checkpoint. The next flush tries again.
         let _ = worker.maintainer.flush();
+    }
+
+    /// Leaves no free space on a node's disk.
+    pub fn fill_disk(&self, id: NodeId) {
+        let disk = &self.machine(id).stores[0].disk;
+        disk.limit(Some(disk.used_bytes()));
+    }
+
+    /// Reverses [`World::fill_disk`].
+    pub fn free_disk(&self, id: NodeId) {
+        self.machine(id).stores[0].disk.limit(None);
     }
 }

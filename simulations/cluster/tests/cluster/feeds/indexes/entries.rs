@@ -1,8 +1,8 @@
 //! The writes of a global index's entries: their dates, and their order with the trims.
 
+use quoit_core::Effect;
 use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
-use quoit_core::{Effect, Event};
 use quoit_protocol::Key;
 use quoit_protocol::index::IndexedValue;
 use quoit_ring::{ConflictPolicy, HybridTime};
@@ -23,7 +23,7 @@ impl Tracked {
     /// Gives a task to a node as if a peer had sent it, and waits for its end.
     fn deliver(&mut self, to: NodeId, task: Box<PeerTask>) {
         let from = node(to.0 % 3 + 1);
-        self.world.pass_event(to, Event::Peer { from, request: 0, message: task.into() });
+        self.world.tell(from, to, task);
         self.world.run_ms(100);
     }
 }

@@ -1,12 +1,12 @@
 //! Queries of local indexes, whose replicas may differ.
 
-use quoit_core::peer::{PeerHead, PeerMessage, PeerRows, RowRange};
+use quoit_core::peer::{PeerMessage, PeerRows, RowRange};
 use quoit_core::{Effect, Event};
 use quoit_protocol::Write;
 use quoit_ring::ConflictPolicy;
 
 use super::*;
-use crate::membership::{move_seat, others, vnode_of};
+use crate::membership::move_seat;
 use crate::world::World;
 
 impl Tracked {
@@ -93,20 +93,11 @@ fn a_replica_with_an_undecided_write_keeps_the_row_of_the_decided_value() {
     it.world.run_ms(500);
     it.world.seen = Some(Vec::new());
     it.world.send(node(1), it.item_write(node(1), 0, Some(&order("ann", 2))));
-    let proposer = |world: &World| {
-        let is_accept = |effect: &Effect| {
-            matches!(effect, Effect::ToPeer { message: PeerMessage::AcceptKey(_), .. })
-        };
-        world.seen.iter().flatten().find(|(_, effect)| is_accept(effect)).map(|(node, _)| *node)
-    };
-    it.world.run_until("the state is proposed", |world| proposer(world).is_some());
-    let alone = proposer(&it.world).expect("just seen");
+    let alone = it.wait_for_proposal();
     it.world.isolate(alone);
     it.world.run_ms(100);
 
-    let Head { table, vnode, configuration, time, deadline_ms, .. } =
-        it.world.head(alone, it.table, b"p");
-    let head = PeerHead { table, vnode, configuration, time, deadline_ms, trace: None };
+    let head = it.world.peer_head(alone, it.table, b"p");
     let range = RowRange {
         index: it.index_id(),
         partition: "p".into(),
@@ -153,7 +144,7 @@ fn queries_are_complete_while_their_partition_moves_and_afterwards() {
     (0..3).for_each(|day| it.write_item(node(1), day, Some(&order("ann", day))));
     let expected: Vec<String> = (0..3).map(|day| text(day, day)).collect();
     let [first, second, _] = it.world.primaries(it.table, "p")[..] else { panic!("N is 3") };
-    let (vnode, learner) = (vnode_of(&it.world, "p"), others(&it.world, it.table, "p")[0]);
+    let (vnode, learner) = (it.world.vnode_of("p"), it.world.outsiders(it.table, "p")[0]);
     move_seat(&mut it.world, vnode, learner);
     let mut joint_queries = 0;
     for _ in 0..6_000 {

@@ -6,8 +6,8 @@ use quoit_ring::tracking::{Lane, Phase, Tracking, TrackingChange};
 use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::{
-    Tracked, check_indexes, feed, finish_sweeps, first_coordinator, index, phases, problems,
-    progress, registers, sweeper, track, untracked, without_repair, write_documents,
+    Tracked, check_indexes, feed, finish_sweeps, index, phases, problems, progress, registers,
+    sweeper, track, untracked, without_repair, write_documents,
 };
 use crate::closings::{begin, finish, often, recover_without};
 use crate::removals::{accept_losses, single};
@@ -40,7 +40,7 @@ fn an_accepted_loss_ends_the_feed_before_its_lane_goes_on() {
     let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
     let mut it = untracked(World::with(1, 3, often), lonely);
     let before = track_documents(&mut it);
-    let lost = first_coordinator(&it, &lane_partition(it.table, Lane(0)));
+    let lost = it.first_coordinator(&lane_partition(it.table, Lane(0)));
     it.world.wipe(lost);
     it.world.start(lost);
     it.world.run_ms(5_000);
@@ -191,8 +191,7 @@ fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_r
         track(&mut it, sweeper, feed(1));
         it.world.run_ms(45_000);
         if restarts {
-            it.world.crash(sweeper, false);
-            it.world.start(sweeper);
+            it.world.restart(sweeper, false);
             it.world.run_ms(15_000);
         }
         let reached = progress(&mut it, sweeper);

@@ -1,7 +1,7 @@
 //! Hidden tables have the replicas of their owner, whatever happens to the members and to N.
 
-use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{ChangeTables, ClientResponse, TableChange};
+use quoit_protocol::members::MembersChange;
+use quoit_protocol::{ClientResponse, TableChange};
 use quoit_ring::layout::{Stage, Staged};
 use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{ConflictPolicy, TableId};
@@ -9,7 +9,7 @@ use quoit_ring::{ConflictPolicy, TableId};
 use super::{
     Tracked, check_indexes, document, feed, finish_sweeps, index, registers, track, write_documents,
 };
-use crate::closings::{begin, change, finish, often};
+use crate::closings::{begin, finish, often};
 use crate::removals::begin_joining;
 use crate::world::{World, named, node};
 
@@ -35,11 +35,6 @@ fn stage(it: &Tracked) -> Option<Stage> {
     it.world.record(node(1)).rescaling().map(|rescaling| rescaling.stage)
 }
 
-fn rescale(it: &mut Tracked, replicas: u8) {
-    change(&mut it.world, 1, MembersChange::StageReplicas(it.table, replicas.into()));
-    change(&mut it.world, 1, MembersChange::Rescale(vec![(it.table, replicas.into())]));
-}
-
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn hidden_tables_follow_changes_of_n_also_if_they_come_and_go_meanwhile() {
@@ -49,9 +44,9 @@ fn hidden_tables_follow_changes_of_n_also_if_they_come_and_go_meanwhile() {
     write_documents(&mut it, 20);
     let mut written = 20;
     for (replicas, meanwhile) in
-        [(5, index("b")), (2, TrackingChange::DropIndex("dropped".to_owned()))]
+        [(5_u8, index("b")), (2, TrackingChange::DropIndex("dropped".to_owned()))]
     {
-        rescale(&mut it, replicas);
+        it.world.rescale(it.table, replicas);
         it.world.run_until("a step begins", |world| {
             world.record(node(1)).rescaling().is_some_and(|it| !it.joint.is_empty())
         });
@@ -83,15 +78,13 @@ fn a_hidden_table_has_no_n_of_its_own_and_is_dropped_with_its_owner() {
     write_documents(&mut it, 5);
     let hidden: [TableId; 2] = [it.tracking().log, it.tracking().indexes[0].id];
     let staged = MembersChange::StageReplicas(hidden[0], 4.into());
-    let request = it.world.send(node(1), ChangeMembers { change: staged, deadline_ms: 10_000 });
-    assert!(matches!(it.world.wait(request), ClientResponse::Failure(_)));
-    rescale(&mut it, 4);
+    assert!(matches!(it.world.try_change_members(node(1), staged), ClientResponse::Failure(_)));
+    it.world.rescale(it.table, 4);
     it.world.run_until("a step begins", |world| {
         world.record(node(1)).rescaling().is_some_and(|it| !it.joint.is_empty())
     });
     let change = TableChange::Drop { name: "t".to_owned() };
-    let request = it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
-    assert!(matches!(it.world.wait(request), ClientResponse::Record(_)));
+    it.world.change_tables(node(1), change);
     it.world.end();
     assert_eq!((stage(&it), it.world.record(node(1)).tables.len()), (None, 0));
     for table in hidden {
