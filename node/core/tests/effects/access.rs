@@ -21,12 +21,7 @@ fn change(bench: &mut Bench) -> Effects {
 
 fn bench_with_rules() -> (Bench, ClusterRecord) {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let record = bench
-        .core
-        .record()
-        .expect("it has one")
-        .with_access(&CHANGE, WallTime(0))
-        .expect("a valid change");
+    let record = bench.followed().with_access(&CHANGE, WallTime(0)).expect("a valid change");
     follow(&mut bench, &record);
     (bench, record)
 }

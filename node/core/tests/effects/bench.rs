@@ -18,7 +18,7 @@ use quoit_core::{
 };
 use quoit_protocol::rights::Rights;
 use quoit_protocol::{
-    ClientRequest, Expiry, Got, Head, Key, Sibling, Write, Written, value_checksum,
+    ClientRequest, Expiry, Get, Got, Head, Key, Seen, Sibling, Write, Written, value_checksum,
 };
 use quoit_ring::layout::{Layout, Move};
 use quoit_ring::{
@@ -209,13 +209,29 @@ impl Bench {
         effects
     }
 
+    /// The record that the core follows.
+    pub fn followed(&self) -> &ClusterRecord {
+        self.core.record().expect("it has a record")
+    }
+
     pub fn client(&mut self, message: impl Into<ClientRequest>) -> Effects {
-        self.handle(Event::Client {
-            connection: CLIENT,
-            request: 9,
-            message: message.into(),
-            rights: Arc::new(Rights::all("test")),
-        })
+        self.ask(9, message)
+    }
+
+    /// A client's request with this number.
+    pub fn ask(&mut self, request: u64, message: impl Into<ClientRequest>) -> Effects {
+        let rights = Arc::new(Rights::all("test"));
+        self.handle(Event::Client { connection: CLIENT, request, message: message.into(), rights })
+    }
+
+    /// A client reads the key.
+    pub fn get(&mut self) -> Effects {
+        self.client(Get { head: self.head(), key: key(), at_least: Seen::default() })
+    }
+
+    /// A client sends [`Bench::write`].
+    pub fn put(&mut self) -> Effects {
+        self.client(self.write())
     }
 
     pub fn storage(&mut self, tag: Tag, answer: StorageAnswer) -> Effects {

@@ -10,7 +10,7 @@ use quoit_core::peer::{
 };
 use quoit_core::replica::ReplicaAnswer;
 use quoit_core::{Effect, Event, Instant, Now};
-use quoit_protocol::{ClientResponse, FailureCode, Get, Head, Scan, Seen};
+use quoit_protocol::{ClientResponse, FailureCode, Head, Scan};
 use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId};
 use quoit_storage::codec;
 use quoit_storage::store::{Found, MutationOutcome, ReadResult};
@@ -155,17 +155,11 @@ fn response(effects: &[Effect]) -> Option<ClientResponse> {
     })
 }
 
-fn get(bench: &mut Bench) -> Vec<Effect> {
-    let get = Get { head: bench.head(), key: key(), at_least: Seen::default() };
-    bench.client(get)
-}
-
 #[test]
 fn a_write_needs_its_level_among_the_old_and_among_the_new_replicas() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(3, 4);
-    let write = bench.write();
-    let asked = bench.client(write);
+    let asked = bench.put();
     let sent: Vec<u64> = merges(&asked).iter().map(|(to, ..)| *to).collect();
     assert_eq!(sent, [2, 3, 4], "the staying owner, the source and the learner");
     let applied = merged_here(&bench);
@@ -188,8 +182,7 @@ fn a_write_continues_with_the_same_dot_when_a_move_begins_and_ends() {
     ] {
         let mut bench = bench(policy);
         let set = bench.set(TIME);
-        let write = bench.write();
-        let asked = bench.client(write);
+        let asked = bench.put();
         let own = own_tag(&asked);
         if policy == ConflictPolicy::Siblings {
             bench.storage(own, StorageAnswer::Prepared(codec::encode(&set)));
@@ -225,8 +218,7 @@ fn a_write_continues_with_the_same_dot_when_a_move_begins_and_ends() {
 fn the_outcome_of_a_write_is_unknown_if_its_coordinator_loses_the_seat() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(1, 4);
-    let write = bench.write();
-    bench.client(write);
+    bench.put();
     let answer = response(&bench.end_move(true));
     let Some(ClientResponse::Failure(failure)) = answer else { panic!("{answer:?}") };
     assert!(failure.unknown && failure.code == FailureCode::Unavailable, "{failure:?}");
@@ -237,8 +229,7 @@ fn the_outcome_of_a_write_is_unknown_if_its_coordinator_loses_the_seat() {
 fn replicas_that_follow_another_record_are_asked_again_for_the_same_write() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(3, 4);
-    let write = bench.write();
-    let asked = bench.client(write);
+    let asked = bench.put();
     let first = merges(&asked);
     for (to, request, _) in &first {
         let refused =
@@ -263,7 +254,7 @@ fn a_read_is_answered_only_after_a_learner_without_data_has_stored_the_result() 
     bench.follow_move(3, 4);
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
     let set = bench.set(HybridTime(5));
-    let asked = get(&mut bench);
+    let asked = bench.get();
     let own = own_tag(&asked);
     let asked = reads(&asked);
     assert_eq!(asked.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [3, 4]);
@@ -288,7 +279,7 @@ fn a_read_needs_the_answer_of_another_new_owner_although_the_old_ones_agree() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(3, 4);
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
-    let asked = get(&mut bench);
+    let asked = bench.get();
     let absent = StorageAnswer::Found(ReadResult::without_values(Found::Set(Bytes::new())));
     assert_eq!(response(&bench.storage(own_tag(&asked), absent)), None);
     let (to, request) = reads(&asked)[0];
@@ -302,7 +293,7 @@ fn a_read_of_two_staying_owners_needs_no_learner() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(3, 4);
     let set = bench.set(HybridTime(5));
-    let asked = get(&mut bench);
+    let asked = bench.get();
     let own = own_tag(&asked);
     let [(2, request)] = reads(&asked)[..] else { panic!("{asked:?}") };
     assert_eq!(response(&bench.storage(own, found_here(&set))), None);
@@ -314,7 +305,7 @@ fn a_read_of_two_staying_owners_needs_no_learner() {
 fn a_read_begins_again_when_a_move_begins() {
     let mut bench = bench(ConflictPolicy::Latest);
     let set = bench.set(HybridTime(5));
-    let first = get(&mut bench);
+    let first = bench.get();
     let again = bench.follow_move(3, 4);
     let (first_own, own) = (own_tag(&first), own_tag(&again));
     let [(first_to, first_request)] = reads(&first)[..] else { panic!("{first:?}") };
@@ -335,7 +326,7 @@ fn a_read_waits_for_the_record_if_its_coordinator_has_missed_the_first_change_of
     for node in [2, 3] {
         bench.peer(node, 0, Ping { epoch: Epoch(2), ..ping() });
     }
-    let mut effects = get(&mut bench);
+    let mut effects = bench.get();
     for _ in 0..2 {
         let [(to, request)] = reads(&effects)[..] else { panic!("{effects:?}") };
         let found = Err(Refusal::WrongConfiguration);
@@ -385,8 +376,7 @@ fn a_scan_never_asks_the_learner_and_waits_for_the_end_of_the_move_instead() {
 fn a_source_forwards_all_writes_once_the_learner_has_taken_over() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(1, 4);
-    let write = bench.write();
-    let asked = bench.client(write);
+    let asked = bench.put();
     let (vnode, configuration) = (bench.head().vnode, bench.head().configuration);
     let take_over = || TakeOver { time: HybridTime::ZERO, vnodes: vec![(vnode, configuration)] };
     let result = |effects: Vec<Effect>| {
@@ -411,8 +401,7 @@ fn a_source_forwards_all_writes_once_the_learner_has_taken_over() {
             |it: &Effect| matches!(it, Effect::ToPeer { message: PeerMessage::Forward(_), .. });
         effects.iter().any(forward)
     };
-    let write = bench.write();
-    assert!(is_forwarded(&bench.client(write)));
+    assert!(is_forwarded(&bench.put()));
     let forward = Box::new(Forward { write: bench.write() });
     assert!(is_forwarded(&bench.peer(2, 8, forward)), "also if a peer has forwarded it");
 }

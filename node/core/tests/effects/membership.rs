@@ -19,7 +19,7 @@ use crate::bench::{Bench, CONTINUITY, TIME, key, merged, ping};
 
 /// The next version of the record, with a layout.
 fn next(bench: &Bench) -> ClusterRecord {
-    let mut record = bench.core.record().expect("it has one").clone();
+    let mut record = bench.followed().clone();
     record.epoch.0 += 1;
     record.layout = Some(Layout::default());
     record
@@ -146,7 +146,7 @@ fn a_refusal_because_of_another_record_asks_for_that_record_once_members_have_ch
 #[test]
 fn members_change_only_when_all_connected_ones_can_read_the_record() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let zone = bench.core.record().expect("it has one").members[0].zone.clone();
+    let zone = bench.followed().members[0].zone.clone();
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 7_000));
     let joining = Staged::Join(Member { id: NodeId(4), address, zone, capacity: 1 });
     let stage = MembersChange::Stage(vec![joining]);

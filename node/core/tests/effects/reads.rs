@@ -4,16 +4,14 @@ use quoit_core::coordinator::SET_BYTES_MAX;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_core::peer::PeerMessage;
 use quoit_core::{Effect, Event, Instant};
-use quoit_protocol::{Get, Seen};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement};
 use quoit_storage::store::{Change, Found, Mutation, Portion, ReadResult};
 
-use crate::bench::{Bench, TIME, UNTIL, found, found_here, key, merged, read_of};
+use crate::bench::{Bench, TIME, UNTIL, found, found_here, merged, read_of};
 
 /// Begins a read, and returns the peer that is asked beside this node.
 fn begin_get(bench: &mut Bench) -> u64 {
-    let get = Get { head: bench.head(), key: key(), at_least: Seen::default() };
-    let effects = bench.client(get);
+    let effects = bench.get();
     let Some(Effect::ToPeer { to, .. }) = effects.get(1) else { panic!("{effects:?}") };
     let to = to.0;
     let read = read_of(bench.peer_head(TIME));

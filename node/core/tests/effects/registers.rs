@@ -4,7 +4,6 @@
 mod reads;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_core::event::{StorageAnswer, StorageRequest};
@@ -16,7 +15,6 @@ use quoit_core::peer::{
 };
 use quoit_core::{Effect, Effects, Event, Now};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
-use quoit_protocol::rights::Rights;
 use quoit_protocol::{
     ChangeTables, ClientRequest, ClientResponse, Failure, FailureCode, Get, Head, Key, Seen,
     Sibling, TableChange, Write, WriteId, Written, value_checksum,
@@ -29,11 +27,11 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{MutationOutcome, Promised};
 use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
 
-use crate::bench::{Bench, CLIENT, NOW, TIME, VALUE, found, found_here, key, merged, ping};
+use crate::bench::{Bench, NOW, TIME, VALUE, found, found_here, key, merged, ping};
 
 /// A key whose requests meet at this node, if all nodes can be reached.
 fn key_of(bench: &Bench, coordinator: u64) -> Key {
-    let record = bench.core.record().expect("it has a record");
+    let record = bench.followed();
     let meets_there = |name: &u8| {
         let token = record.token(&[*name]);
         let order: Vec<_> =
@@ -45,14 +43,14 @@ fn key_of(bench: &Bench, coordinator: u64) -> Key {
 }
 
 fn head_of(bench: &Bench, key: &Key) -> Head {
-    let record = bench.core.record().expect("it has a record");
+    let record = bench.followed();
     let vnode = record.vnodes.vnode_of(record.token(&key.partition));
     Head { vnode, configuration: record.configuration(vnode), ..bench.head() }
 }
 
 fn write_of(bench: &Bench, coordinator: u64) -> Write {
     let key = key_of(bench, coordinator);
-    let token = bench.core.record().expect("it has a record").token(&key.partition);
+    let token = bench.followed().token(&key.partition);
     let checksum = value_checksum(token, &VALUE);
     Write { head: head_of(bench, &key), key, checksum, ..bench.write() }
 }
@@ -73,12 +71,6 @@ fn changed(value: Option<Sibling>) -> Box<ChangeForwarded> {
     let (context, dot) = (Bytes::new(), (3, HybridTime(3)));
     let changed = Changed { time: TIME, is_done: true, value, context, dot, acknowledged: 2 };
     Box::new(ChangeForwarded { changed })
-}
-
-/// Passes a request of the client with this id.
-fn ask(bench: &mut Bench, request: u64, message: impl Into<ClientRequest>) -> Effects {
-    let rights = Arc::new(Rights::all("test"));
-    bench.handle(Event::Client { connection: CLIENT, request, message: message.into(), rights })
 }
 
 fn wait_ms(bench: &mut Bench, ms: u64) {
@@ -136,11 +128,11 @@ fn writes_and_changes_go_to_the_node_that_coordinates_their_key() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 2);
     let change = change_of(&bench, write.key.clone());
-    let asked = sent(&ask(&mut bench, 8, write));
+    let asked = sent(&bench.ask(8, write));
     let [(2, request, PeerMessage::Forward(_))] = &asked[..] else { panic!("{asked:?}") };
     let result = Ok(Written { time: TIME, context: Bytes::new(), dot: (1, TIME), acknowledged: 2 });
     assert_eq!(written(&bench.peer(2, *request, Box::new(Forwarded { result }))), [8]);
-    let asked = sent(&ask(&mut bench, 9, change));
+    let asked = sent(&bench.ask(9, change));
     let [(2, request, PeerMessage::ForwardChange(_))] = &asked[..] else { panic!("{asked:?}") };
     let answers = answers(&bench.peer(2, *request, changed(None)));
     assert!(matches!(&answers[..], [(9, ClientResponse::Changed(_))]), "{answers:?}");
@@ -164,7 +156,7 @@ fn another_node_coordinates_while_the_first_one_is_lost() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 2);
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
-    let effects = ask(&mut bench, 8, write);
+    let effects = bench.ask(8, write);
     assert!(!effects.is_empty() && !is_forwarded_to(2, &effects), "{effects:?}");
 }
 
@@ -172,23 +164,23 @@ fn another_node_coordinates_while_the_first_one_is_lost() {
 fn another_node_coordinates_for_a_while_after_the_first_one_did_not_serve() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 2);
-    let asked = sent(&ask(&mut bench, 8, write.clone()));
+    let asked = sent(&bench.ask(8, write.clone()));
     let [(2, request, PeerMessage::Forward(_))] = &asked[..] else { panic!("{asked:?}") };
     let result = Err(not_done(FailureCode::NotServing, "its disk is full"));
     let answers = answers(&bench.peer(2, *request, Box::new(Forwarded { result })));
     assert!(matches!(&answers[..], [(8, ClientResponse::Failure(_))]), "{answers:?}");
-    let again = ask(&mut bench, 9, write.clone());
+    let again = bench.ask(9, write.clone());
     assert!(!again.is_empty() && !is_forwarded_to(2, &again), "{again:?}");
     wait_ms(&mut bench, 1_000);
     bench.peer(2, 0, ping());
-    assert!(is_forwarded_to(2, &ask(&mut bench, 10, write)));
+    assert!(is_forwarded_to(2, &bench.ask(10, write)));
 }
 
 #[test]
 fn a_client_gets_the_time_at_which_the_coordinator_has_answered() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 2);
-    let asked = sent(&ask(&mut bench, 8, write));
+    let asked = sent(&bench.ask(8, write));
     let [(2, request, PeerMessage::Forward(_))] = &asked[..] else { panic!("{asked:?}") };
     let time = TIME.plus_ms(1_000);
     let result = Err(Failure { time, ..not_done(FailureCode::Conflict, "others were first") });
@@ -201,7 +193,7 @@ fn a_client_gets_the_time_at_which_the_coordinator_has_answered() {
 fn a_client_whose_time_the_coordinator_refuses_gets_the_time_of_the_coordinator() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 2);
-    let asked = sent(&ask(&mut bench, 8, write));
+    let asked = sent(&bench.ask(8, write));
     let [(2, request, PeerMessage::Forward(_))] = &asked[..] else { panic!("{asked:?}") };
     let failure = Failure { time: HybridTime(77), ..not_done(FailureCode::TimeAhead, "too late") };
     let effects = bench.peer(2, *request, Box::new(Forwarded { result: Err(failure.clone()) }));
@@ -212,9 +204,9 @@ fn a_client_whose_time_the_coordinator_refuses_gets_the_time_of_the_coordinator(
 fn requests_that_come_during_a_round_of_their_key_share_the_next_one() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    let first = ask(&mut bench, 1, write.clone());
+    let first = bench.ask(1, write.clone());
     for request in [2, 3] {
-        assert_eq!(ask(&mut bench, request, write.clone()), []);
+        assert_eq!(bench.ask(request, write.clone()), []);
     }
     assert_eq!(bench.core.operation_count(), 3);
     let second = accept(&mut bench, &first);
@@ -227,9 +219,9 @@ fn requests_that_come_during_a_round_of_their_key_share_the_next_one() {
 fn a_request_that_has_waited_until_its_deadline_is_certainly_not_done() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    ask(&mut bench, 1, write.clone());
+    bench.ask(1, write.clone());
     let head = Head { deadline_ms: 100, ..write.head.clone() };
-    assert_eq!(ask(&mut bench, 2, Write { head, ..write }), []);
+    assert_eq!(bench.ask(2, Write { head, ..write }), []);
     assert!(bench.core.next_deadline() <= Some(NOW.instant.plus_ms(100)));
     wait_ms(&mut bench, 100);
     let answers = answers(&bench.handle(Event::Tick));
@@ -241,11 +233,11 @@ fn a_request_that_has_waited_until_its_deadline_is_certainly_not_done() {
 fn the_number_of_requests_that_wait_for_one_key_is_limited() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    ask(&mut bench, 0, write.clone());
+    bench.ask(0, write.clone());
     for request in 1..=64 {
-        assert_eq!(ask(&mut bench, request, write.clone()), []);
+        assert_eq!(bench.ask(request, write.clone()), []);
     }
-    let answers = answers(&ask(&mut bench, 65, write));
+    let answers = answers(&bench.ask(65, write));
     let [(65, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
     assert!(!failure.unknown && failure.code == FailureCode::Overloaded, "{failure:?}");
 }
@@ -272,7 +264,7 @@ fn a_replica_serves_the_steps_of_a_round_under_its_own_version_of_the_record_onl
     else {
         panic!("{asked:?}")
     };
-    let record = bench.core.record().expect("it has a record").clone();
+    let record = bench.followed().clone();
     bench.follow(record);
     let promised = Promised { set: Bytes::new(), values: Vec::new(), floor: HybridTime::ZERO };
     let answer = StorageAnswer::Promised(Ok(Box::new(promised)));
@@ -302,7 +294,7 @@ fn a_replica_refuses_ballots_that_are_far_ahead_of_its_clock() {
 #[test]
 fn a_round_replaces_a_state_that_a_peer_hands_over_and_a_promise_forbids() {
     let mut bench = Bench::new(ConflictPolicy::Register);
-    let record = bench.core.record().expect("it has a record");
+    let record = bench.followed();
     let (table, epoch) = (bench.head().table, record.epoch);
     let key = StoredKey::new(record.token(b"k"), table, b"k", b"").expect("short");
     let dot = Dot { time: HybridTime(3), actor: Actor(5) };
@@ -331,8 +323,8 @@ fn a_round_replaces_a_state_that_a_peer_hands_over_and_a_promise_forbids() {
 fn a_round_begins_again_under_a_new_version_of_the_record() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    ask(&mut bench, 1, write);
-    let record = bench.core.record().expect("it has a record").clone();
+    bench.ask(1, write);
+    let record = bench.followed().clone();
     let mut effects = bench.follow(record);
     for _ in 0..20 {
         wait_ms(&mut bench, 10);
@@ -350,7 +342,7 @@ fn a_round_begins_again_under_a_new_version_of_the_record() {
 fn no_time_is_settled_that_a_round_in_progress_has_not_reached() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    ask(&mut bench, 1, write);
+    bench.ask(1, write);
     wait_ms(&mut bench, 50);
     for (until, is_promised) in [(HybridTime(TIME.0 - 1), true), (TIME.plus_ms(10), false)] {
         let (epoch, time) = (bench.core.epoch(), HybridTime::ZERO);
@@ -368,7 +360,7 @@ fn the_id_of_a_change_must_not_come_from_the_future() {
         let mut change = change_of(&bench, key);
         change.id.begun = TIME.plus_ms(3_600_000);
         change.is_repeated = is_repeated;
-        let answers = answers(&ask(&mut bench, 9, change));
+        let answers = answers(&bench.ask(9, change));
         let [(9, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
         assert_eq!((failure.code, failure.unknown), (code, is_repeated), "{failure:?}");
     }
@@ -391,7 +383,7 @@ fn a_repeated_change_that_a_node_does_not_admit_may_be_done() {
         let mut change = *change_of(&bench, key);
         change.is_repeated = is_repeated;
         fault(&mut change);
-        let answers = answers(&ask(&mut bench, 9, Box::new(change)));
+        let answers = answers(&bench.ask(9, Box::new(change)));
         let [(9, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
         assert_eq!((failure.code, failure.unknown), (FailureCode::Invalid, is_repeated));
     }
@@ -402,7 +394,7 @@ fn tables_with_another_policy_have_no_exact_conditions() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let mut bench = Bench::new(policy);
         let change = change_of(&bench, key());
-        let answers = answers(&ask(&mut bench, 9, change));
+        let answers = answers(&bench.ask(9, change));
         let [(9, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
         assert_eq!(failure.code, FailureCode::Invalid);
         assert!(failure.message.contains("only register tables have exact conditions"));
@@ -431,7 +423,7 @@ fn a_register_table_is_created_only_if_all_connected_members_know_such_tables() 
     ] {
         let mut bench = Bench::new(ConflictPolicy::Latest);
         bench.handle(Event::PeerConnected { node: NodeId(3), version });
-        let answers = answers(&ask(&mut bench, 9, create(policy)));
+        let answers = answers(&bench.ask(9, create(policy)));
         match &answers[..] {
             [(9, ClientResponse::Failure(failure))] if is_refused => {
                 assert!(failure.message.starts_with("n3 runs an older version"), "{failure:?}");

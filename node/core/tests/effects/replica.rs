@@ -1,14 +1,15 @@
 //! Effects of requests that peers send to this replica.
 
 use bytes::Bytes;
-use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
-use quoit_core::peer::{Decided, PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
+use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
+use quoit_core::peer::{PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
 use quoit_core::{Effect, Event};
-use quoit_protocol::{ClientResponse, FailureCode, Get, Seen};
+use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId};
 use quoit_storage::store::{Found, ReadResult};
 
-use crate::bench::{Bench, TIME, UNTIL, found_here, key, read_of};
+use crate::bench::{Bench, TIME, UNTIL, found_here, read_of};
+use crate::membership::follow;
 
 #[test]
 fn a_replica_drops_requests_after_their_deadline() {
@@ -29,11 +30,10 @@ fn a_version_of_the_record_that_keeps_the_owners_does_not_disturb_other_tables()
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let asked = bench.peer(2, 77, read_of(bench.peer_head(TIME)));
     let [Effect::ToStorage { tag, .. }] = &asked[..] else { panic!("{asked:?}") };
-    let mut record = bench.core.record().expect("it has a record").clone();
+    let mut record = bench.followed().clone();
     record.epoch.0 += 1;
     let epoch = record.epoch;
-    bench.peer(2, 0, Box::new(Decided { record }));
-    bench.storage(Tag::Core(CoreTask::Record), StorageAnswer::Saved(Ok(())));
+    follow(&mut bench, &record);
     assert_eq!(bench.core.epoch(), epoch);
     let answered = bench.storage(*tag, found_here(&bench.set(TIME)));
     let [Effect::ToPeer { message: PeerMessage::ReadAnswer(answer), .. }] = &answered[..] else {
@@ -51,16 +51,14 @@ fn a_node_that_may_have_lost_data_does_not_answer_as_a_replica() {
         let refused = ReadAnswer { time: TIME, found: Err(Refusal::Recovering), floor: None };
         let answer = Effect::ToPeer { to: NodeId(2), request: 5, message: refused.into() };
         assert_eq!(bench.peer(2, 5, read()), [answer]);
-        let write = bench.write();
-        let effects = bench.client(write);
+        let effects = bench.put();
         let [Effect::ToClient { message: ClientResponse::Failure(failure), .. }] = &effects[..]
         else {
             panic!("it coordinates no write of its own keys: {effects:?}")
         };
         assert!(failure.code == FailureCode::NotServing && !failure.unknown);
         // It may coordinate a read from the other replicas.
-        let get = Get { head: bench.head(), key: key(), at_least: Seen::default() };
-        let asked = bench.client(get);
+        let asked = bench.get();
         assert!(asked.iter().all(|it| matches!(it, Effect::ToPeer { .. })), "{asked:?}");
         assert_eq!(asked.len(), 2);
         bench.confirm();

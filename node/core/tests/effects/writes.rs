@@ -10,19 +10,19 @@ use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version, VersionVe
 
 use crate::bench::{Bench, TIME, merged};
 
+/// The effects that give a set to all three replicas at once.
+fn sent_to_all(bench: &Bench, round: u16, time: HybridTime, set: &SiblingSet) -> [Effect; 3] {
+    let change = Change::Merge { set: set.clone(), rebuild: false, authority: None };
+    let [second, third] = bench.others().map(|to| bench.merge(round, to, time, set));
+    [bench.apply(round, change, false), second, third]
+}
+
 #[test]
 fn a_put_in_a_latest_table_goes_to_all_replicas_at_once() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let set = bench.set(TIME);
-    let change = Change::Merge { set: set.clone(), rebuild: false, authority: None };
-    let others = bench.others();
-    let expected = [
-        bench.apply(0, change, false),
-        bench.merge(0, others[0], TIME, &set),
-        bench.merge(0, others[1], TIME, &set),
-    ];
-    let write = bench.write();
-    assert_eq!(bench.client(write), expected);
+    let expected = sent_to_all(&bench, 0, TIME, &set);
+    assert_eq!(bench.put(), expected);
     let request = bench.request(0, 3);
     assert_eq!(bench.peer(3, request, merged()), [], "one of two");
     let tag = Tag::Operation(bench.request(0, 1));
@@ -39,8 +39,7 @@ fn a_put_in_a_siblings_table_is_merged_locally_before_it_is_sent_to_the_others()
     let set = bench.set(TIME);
     let version = set.versions()[0].clone();
     let change = Change::Write { context: VersionVector::default(), version };
-    let write = bench.write();
-    assert_eq!(bench.client(write), [bench.apply(0, change, true)]);
+    assert_eq!(bench.put(), [bench.apply(0, change, true)]);
     // The key had another sibling. The replicas get both, and the context covers neither.
     let other = Dot { time: HybridTime(7), actor: Actor(7) };
     let both = set.merge(
@@ -66,19 +65,12 @@ fn a_put_in_a_siblings_table_is_merged_locally_before_it_is_sent_to_the_others()
 #[test]
 fn a_write_with_an_older_dot_is_sent_again_with_a_greater_one() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let write = bench.write();
-    assert_eq!(bench.client(write).len(), 3);
+    assert_eq!(bench.put().len(), 3);
     let later = TIME.plus_ms(2_000);
     let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
     let above = later.next().expect("not the end of time");
     let set = bench.set(above);
-    let change = Change::Merge { set: set.clone(), rebuild: false, authority: None };
-    let others = bench.others();
-    let expected = [
-        bench.apply(1, change, false),
-        bench.merge(1, others[0], above, &set),
-        bench.merge(1, others[1], above, &set),
-    ];
+    let expected = sent_to_all(&bench, 1, above, &set);
     let request = bench.request(0, 2);
     assert_eq!(bench.peer(2, request, older), expected);
     let request = bench.request(0, 3);
@@ -96,8 +88,7 @@ fn a_write_with_an_older_dot_is_sent_again_with_a_greater_one() {
 #[test]
 fn a_write_with_a_dot_above_the_lease_waits_for_a_longer_lease() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let write = bench.write();
-    bench.client(write);
+    bench.put();
     let later = TIME.plus_ms(600_000);
     let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
     let lease = later.plus_ms(200);
@@ -111,21 +102,14 @@ fn a_write_with_a_dot_above_the_lease_waits_for_a_longer_lease() {
     assert_eq!(bench.peer(3, request, merged()), []);
     let above = later.next().expect("not the end of time");
     let set = bench.set(above);
-    let others = bench.others();
-    let change = Change::Merge { set: set.clone(), rebuild: false, authority: None };
-    let expected = [
-        bench.apply(1, change, false),
-        bench.merge(1, others[0], above, &set),
-        bench.merge(1, others[1], above, &set),
-    ];
+    let expected = sent_to_all(&bench, 1, above, &set);
     assert_eq!(bench.storage(tag, StorageAnswer::Saved(Ok(()))), expected);
 }
 
 #[test]
 fn an_answer_counts_only_from_the_replica_that_was_asked() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let write = bench.write();
-    bench.client(write);
+    bench.put();
     for node in [2, 3] {
         let request = bench.request(0, 5 - node);
         assert_eq!(
@@ -140,8 +124,7 @@ fn an_answer_counts_only_from_the_replica_that_was_asked() {
 #[test]
 fn an_acknowledgement_for_a_former_dot_does_not_count_for_the_next_one() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
-    let write = bench.write();
-    bench.client(write);
+    bench.put();
     let later = TIME.plus_ms(600_000);
     let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
     let request = bench.request(0, 2);

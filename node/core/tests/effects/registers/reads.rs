@@ -15,7 +15,7 @@ fn forwarded_read(bench: &mut Bench) -> u64 {
 fn forwarded_read_of(bench: &mut Bench, state_of: impl Fn(u64) -> SiblingSet) -> u64 {
     let key = key_of(bench, 2);
     let get = Get { head: head_of(bench, &key), key, at_least: Seen::default() };
-    let mut open = VecDeque::from(ask(bench, 9, get));
+    let mut open = VecDeque::from(bench.ask(9, get));
     loop {
         let more = match open.pop_front().expect("the read goes on") {
             Effect::ToStorage { tag, request: StorageRequest::Read { .. }, .. } => {
@@ -52,7 +52,7 @@ fn a_read_without_a_majority_for_one_state_is_answered_by_the_coordinator_of_its
 #[test]
 fn a_read_that_finds_an_expired_value_is_answered_by_the_coordinator_of_its_key() {
     let mut bench = Bench::new(ConflictPolicy::Register);
-    let token = bench.core.record().expect("it has a record").token(&key_of(&bench, 2).partition);
+    let token = bench.followed().token(&key_of(&bench, 2).partition);
     let checksum = value_checksum(token, &VALUE);
     let dot = Dot { time: HybridTime(1), actor: Actor(1) };
     let content = Content::Value { bytes: VALUE, checksum };
@@ -77,7 +77,7 @@ fn reads_ask_a_majority_whatever_level_they_name() {
     for level in [Level::One, Level::Quorum, Level::All] {
         let mut bench = Bench::new(ConflictPolicy::Register);
         let head = Head { level: Some(level), ..bench.head() };
-        let asked = ask(&mut bench, 9, Get { head, key: key(), at_least: Seen::default() });
+        let asked = bench.ask(9, Get { head, key: key(), at_least: Seen::default() });
         assert_eq!(asked.len(), 2, "{asked:?}");
     }
 }
