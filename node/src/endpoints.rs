@@ -84,8 +84,6 @@ impl Endpoint for Idle {
     ) -> HttpResponse {
         self.0.serve(caller, request, gateway).await
     }
-
-    async fn run_in_background(&self, _: &Gateway) {}
 }
 
 /// The APIs on the node's HTTP ports.
@@ -133,11 +131,7 @@ impl Endpoint for Endpoints {
     }
 
     async fn run_in_background(&self, gateway: &Gateway) {
-        tokio::join!(
-            self.api.run_in_background(gateway),
-            self.dynamodb.run_in_background(gateway),
-            self.workers.run(gateway)
-        );
+        tokio::join!(self.api.run_in_background(gateway), self.workers.run(gateway));
     }
 }
 

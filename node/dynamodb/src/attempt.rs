@@ -4,12 +4,8 @@
 //! All attempts of a call have the same header `amz-sdk-invocation-id`. Without it, each request is a new call.
 
 use hyper::HeaderMap;
-use quoit_client::{CallAttempt, WallTime};
-use quoit_gateway::signed_at;
+use quoit_client::CallAttempt;
 use xxhash_rust::xxh3::xxh3_128;
-
-/// Age of a request from which its SDK may have repeated it meanwhile. The date of a request has only whole seconds.
-const OLD_MS: u64 = 2_000;
 
 /// The attempt that a request is. The id of its call also covers the client, the operation and the body, because some
 /// programs use one invocation id for several calls.
@@ -30,12 +26,6 @@ pub(crate) fn of_request(
 pub(crate) fn of_part(batch: CallAttempt, position: usize) -> CallAttempt {
     let parts = [batch.call.0, batch.call.1, position as u64].map(u64::to_le_bytes);
     CallAttempt { call: id_of(parts.as_flattened()), ..batch }
-}
-
-/// Whether a request was signed long ago, for example before this node was paused. The client's clock may be behind instead,
-/// which costs its plain writes a round trip.
-pub(crate) fn is_old(headers: &HeaderMap, now: WallTime) -> bool {
-    signed_at(headers).is_some_and(|signed| signed.0 + OLD_MS <= now.0)
 }
 
 fn id_of(bytes: &[u8]) -> (u64, u64) {

@@ -11,10 +11,9 @@ use quoit_client::transaction::Transaction;
 use quoit_client::{
     CallAttempt, Calls, Edit, Edited, ItemRules, Key, SchemaKey, Table, TableSchema, WallTime,
 };
-use quoit_gateway::{Gateway, Need, Requester};
+use quoit_gateway::{Gateway, Need, Requester, signed_at};
 use quoit_items::Path;
 
-use crate::attempt;
 use crate::error::{Error, refuse_if};
 use crate::model::has_name_pattern;
 use crate::table_name::TableName;
@@ -81,8 +80,9 @@ impl Context<'_> {
     ) -> Result<Edited, Error> {
         let edited = match attempt {
             Some(attempt) => {
-                let is_delayed = attempt.number == 1 && attempt::is_old(self.headers, self.now());
-                let edit = if is_delayed { edit.delayed() } else { edit };
+                let age_ms =
+                    signed_at(self.headers).map_or(0, |at| self.now().0.saturating_sub(at.0));
+                let edit = edit.of_age(attempt, age_ms);
                 self.shared.calls.edit(&table.0, key, &edit, attempt, || self.now()).await
             }
             None => table.0.edit(key, &edit).await,

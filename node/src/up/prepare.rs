@@ -154,7 +154,7 @@ fn change_size(
     })
 }
 
-/// The newest cluster record in the directories of the nodes that do not run.
+/// The newest cluster record in the directories of the nodes.
 fn latest_record(directory: &Path, manifest: &Manifest) -> Option<ClusterRecord> {
     let configs = manifest.numbers().filter_map(|number| {
         let path = directory.join(format!("n{number}")).join(NODE_CONFIGURATION);

@@ -15,8 +15,7 @@ use quoit_admin::{
     ClusterView, STATUS_PATIENCE, list_text, nodes_json, tables_at_risk, tables_text,
 };
 use quoit_client::{Client, MembersError};
-use quoit_protocol::members::{Members, MembersChange};
-use quoit_ring::layout::{recover as recovered_record, recover_accepted};
+use quoit_protocol::members::{Members, MembersChange, latest_record, recovered_record};
 use quoit_ring::{ClusterRecord, Epoch, NodeId};
 use serde_json::json;
 
@@ -50,7 +49,7 @@ pub(crate) async fn recover(
     let lost = &arguments.lost;
     let (answers, (view, _)) =
         join(Answers::ask_all(client), ClusterView::ask(client, STATUS_PATIENCE)).await;
-    let Some(record) = latest(&answers.members).cloned() else {
+    let Some(record) = latest_record(&answers.members).cloned() else {
         return answers.into_present().map(drop);
     };
     check_lost(&record, lost, |node| !view.is_down(node))?;
@@ -62,15 +61,7 @@ pub(crate) async fn recover(
             command::client()
         )));
     }
-    let incarnations: Vec<(NodeId, u64)> = answers
-        .members
-        .iter()
-        .map(|(node, members)| (*node, members.votes_as.unwrap_or(record.incarnation(*node))))
-        .collect();
-    let recovered = match is_followed(&record, &answers.members) {
-        true => recovered_record(&record, lost, &incarnations)?,
-        false => recover_accepted(&record, lost, &incarnations)?,
-    };
+    let recovered = recovered_record(&record, lost, &answers.members)?;
     check_silent(&recovered, lost, &answers.members)?;
     let tables = tables_at_risk(&record, lost);
     // Only the lost members may have known the cluster's very first rule, so the warning does not depend on the record.
@@ -104,24 +95,6 @@ pub(crate) async fn recover(
         quoit = command::client()
     ));
     Ok(())
-}
-
-/// The latest record that the members know: by version; then one in force before one that was only accepted; then by
-/// ballot. An accepted record may have been decided with the votes of lost members.
-fn latest(answers: &BTreeMap<NodeId, Members>) -> Option<&ClusterRecord> {
-    let in_force = answers.values().filter_map(|members| Some((members.record.as_ref()?, None)));
-    let accepted = answers.values().filter_map(|members| {
-        let accepted = members.accepted.as_ref()?;
-        Some((&accepted.record, Some(accepted.ballot)))
-    });
-    let all = in_force.chain(accepted);
-    let latest = all.max_by_key(|(record, ballot)| (record.epoch, ballot.is_none(), *ballot));
-    latest.map(|(record, _)| record)
-}
-
-/// Whether any member follows a record, so that it was decided.
-fn is_followed(record: &ClusterRecord, answers: &BTreeMap<NodeId, Members>) -> bool {
-    answers.values().any(|members| members.record.as_ref() == Some(record))
 }
 
 /// Refuses members that are not lost.
@@ -279,14 +252,17 @@ mod tests {
         };
         let (first, second) = (quoit_ring::RingKey(1, 1), quoit_ring::RingKey(2, 2));
         let mut answers = BTreeMap::from([members(1, Some(0), 7), members(3, Some(0), 7)]);
-        assert_eq!(latest(&answers), Some(&of_version(7)));
+        assert_eq!(latest_record(&answers), Some(&of_version(7)));
         answers.get_mut(&NodeId(1)).expect("it is there").accepted = accepted(8, 5, first);
         answers.get_mut(&NodeId(3)).expect("it is there").accepted = accepted(8, 4, second);
-        assert_eq!(latest(&answers).map(|record| record.ring_key), Some(first));
-        assert!(latest(&answers).is_some_and(|record| !is_followed(record, &answers)));
+        assert_eq!(latest_record(&answers).map(|record| record.ring_key), Some(first));
+        let accepted = latest_record(&answers).unwrap().clone();
+        let continued = |answers: &_| recovered_record(&accepted, &[], answers).unwrap();
+        let if_accepted = continued(&answers);
         answers.extend([members(2, Some(0), 8)]);
-        assert_eq!(latest(&answers), Some(&of_version(8)), "it was decided");
-        assert!(is_followed(&of_version(8), &answers));
+        assert_eq!(latest_record(&answers), Some(&of_version(8)), "it was decided");
+        answers.values_mut().for_each(|it| it.record = Some(accepted.clone()));
+        assert_ne!(continued(&answers), if_accepted);
     }
 
     #[test]

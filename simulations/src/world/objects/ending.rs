@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quoit_objects::table::{PAGE_ROWS, Table};
-use quoit_objects::{Cluster, Counts, Error, Worker};
+use quoit_objects::{Counts, Error, Worker};
 use quoit_protocol::Key;
 use quoit_ring::{ClusterRecord, Companion};
 use quoit_simulated_cluster::SimulatedCluster;
