@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quoit_protocol::Backoff;
 use quoit_ring::backup::{BackupTime, Destination, Schedule};
 use quoit_ring::{ClusterRecord, WallTime, with_sources};
 
@@ -18,9 +19,8 @@ use crate::settings::BackupSettings;
 /// How long a part may take while owners change. A former owner deletes its data after 15 s, so a slower part could lack data
 /// that its record promises.
 const MAKING_MAX: Duration = Duration::from_secs(10);
-/// The first pause after a change. Each further pause is twice as long, so a node soon sees the parts of the others, and
-/// then sends few requests.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// The pauses after a change. A node soon sees the parts of the others, and then sends few requests.
+const PAUSES: Backoff = Backoff::new(250, PAUSE_MAX.as_millis() as u64);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// Maximum pause after a failure.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -75,7 +75,8 @@ fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
 pub(super) fn upload(shared: &Shared) {
     lower_priority();
     let mut uploader = Uploader { shared, agent: Agent::new(shared.node), place: None };
-    let mut pause = PAUSE_MIN;
+    let mut pauses = PAUSES;
+    let mut has_failed = false;
     loop {
         let state = shared.state();
         let (record, settings, seen) =
@@ -100,7 +101,13 @@ pub(super) fn upload(shared: &Shared) {
                 PAUSE_MAX.min(Duration::from_secs(it.policy.interval_seconds / 2))
             }
         };
-        pause = if shared.wait(seen, pause.min(limit)) { PAUSE_MIN } else { limit.min(2 * pause) };
+        // After an outage of the bucket, the other nodes upload their parts now.
+        if std::mem::replace(&mut has_failed, result.is_err()) && result.is_ok() {
+            pauses = PAUSES;
+        }
+        if shared.wait(seen, pauses.pause().min(limit)) {
+            pauses = PAUSES;
+        }
     }
 }
 

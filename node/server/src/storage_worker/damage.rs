@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quoit_protocol::Backoff;
 use quoit_storage::engine::EngineError;
 use quoit_storage::layout::{StoredKey, all_stand_ins_prefix};
 use quoit_storage::store::is_held_by_others;
@@ -17,9 +18,9 @@ use super::freezer::{FreezeError, Freezer};
 use super::removal::Removal;
 use crate::log_target;
 
-/// Shortest and longest pause between two searches for damage that reads have met. A search reads whole files. The pause
+/// The pauses between two searches for damage that reads have met. A search reads whole files. The pause
 /// doubles after each search that finds nothing to repair.
-const SEARCH_PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+const SEARCH_PAUSES: Backoff = Backoff::new(5_000, 600_000);
 /// Pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How often the core is told the keys that still need a rebuild.
@@ -50,7 +51,7 @@ pub(super) struct DamageRepair {
     /// Earliest time of the next search.
     search_at: Instant,
     /// Pause after the next search that finds nothing to repair.
-    search_pause: Duration,
+    search_pauses: Backoff,
     retry_at: Instant,
     keys_at: Instant,
     /// When damage first stopped a compaction, since the last repair.
@@ -101,13 +102,12 @@ impl Findings {
 impl DamageRepair {
     pub(super) fn new(freezer: Freezer, removal: Arc<Removal>, findings: Arc<Findings>) -> Self {
         let now = Instant::now();
-        let search_pause = SEARCH_PAUSE.0;
         Self {
             freezer,
             removal,
             findings,
             search_at: now,
-            search_pause,
+            search_pauses: SEARCH_PAUSES,
             retry_at: now,
             keys_at: now,
             blocked_since: None,
@@ -157,10 +157,9 @@ impl DamageRepair {
         let known = tables.reported_damage();
         let searched = tables.search_reported();
         if tables.reported_damage() != known {
-            self.search_pause = SEARCH_PAUSE.0;
+            self.search_pauses = SEARCH_PAUSES;
         }
-        self.search_at = Instant::now() + self.search_pause;
-        self.search_pause = (self.search_pause * 2).min(SEARCH_PAUSE.1);
+        self.search_at = Instant::now() + self.search_pauses.pause();
         Ok(searched?)
     }
 
@@ -179,7 +178,7 @@ impl DamageRepair {
             self.cut_out(excision)?;
             self.blocked_since = None;
             // The search that shows the remaining reports to be outdated.
-            (self.search_at, self.search_pause) = (Instant::now(), SEARCH_PAUSE.0);
+            (self.search_at, self.search_pauses) = (Instant::now(), SEARCH_PAUSES);
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use hyper::header::{CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use prost::Message;
+use quoit_protocol::Backoff;
 use quoit_ring::NodeId;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -36,8 +37,8 @@ const POST_TIMEOUT: Duration = Duration::from_secs(5);
 const LAST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of attempts to send a batch. After the last, the batch is dropped.
 const ATTEMPTS_MAX: u32 = 5;
-/// Pause after the first failed attempt. Each further pause is twice as long, up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The pauses after failed attempts.
+const PAUSES: Backoff = Backoff::new(500, PAUSE_MAX.as_millis() as u64);
 /// Longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of an answer of the collector, in bytes. A longer one is ignored.
@@ -75,8 +76,7 @@ pub(super) struct Exporter {
     queue: mpsc::Receiver<FinishedRequest>,
     stop: watch::Receiver<bool>,
     metrics: Arc<Metrics>,
-    /// The pause after the next failure.
-    pause: Duration,
+    pauses: Backoff,
     /// Whether the last attempt failed. The log has one line when that begins and one when it ends.
     is_failing: bool,
 }
@@ -89,7 +89,7 @@ impl Exporter {
         stop: watch::Receiver<bool>,
         metrics: Arc<Metrics>,
     ) -> Self {
-        Self { endpoint, node, queue, stop, metrics, pause: PAUSE_MIN, is_failing: false }
+        Self { endpoint, node, queue, stop, metrics, pauses: PAUSES, is_failing: false }
     }
 
     /// Sends batches until `stop` is true, and then the requests that are still in the queue.
@@ -181,8 +181,7 @@ impl Exporter {
                 PostError::Busy { retry_after, .. } => retry_after.unwrap_or_default(),
                 PostError::Away(_) | PostError::Http(_) | PostError::TooSlow => Duration::ZERO,
             };
-            let pause = self.pause.max(requested.min(PAUSE_MAX));
-            self.pause = (self.pause * 2).min(PAUSE_MAX);
+            let pause = self.pauses.pause().max(requested.min(PAUSE_MAX));
             if self.is_stopping() || attempt == ATTEMPTS_MAX {
                 break;
             }
@@ -198,7 +197,7 @@ impl Exporter {
         let rejected = rejected.min(batch.span_count);
         self.metrics.spans_exported(batch.span_count - rejected);
         self.metrics.spans_dropped(rejected);
-        self.pause = PAUSE_MIN;
+        self.pauses = PAUSES;
         if std::mem::take(&mut self.is_failing) {
             tracing::info!(
                 target: log_target::TELEMETRY_EXPORT,
