@@ -84,6 +84,8 @@ struct Answers {
     silent: BTreeMap<NodeId, String>,
     /// The message of a node that refused the request as invalid. Repeating the request cannot succeed.
     invalid: Option<String>,
+    /// The message of a node that refused the client's role.
+    forbidden: Option<String>,
 }
 
 impl Answers {
@@ -100,6 +102,10 @@ impl Answers {
                     answers.nodes.insert(node, snapshots);
                     continue;
                 }
+                Some(Err(StatusError::Forbidden { message })) => {
+                    answers.forbidden = Some(message.clone());
+                    message
+                }
                 Some(Err(error)) => match error.refusal() {
                     Some((code, message)) => {
                         if code == FailureCode::Invalid {
@@ -114,6 +120,14 @@ impl Answers {
             answers.silent.insert(node, why);
         }
         answers
+    }
+
+    /// Fails if no node has answered, and one has refused the client's role.
+    fn allowed(self) -> Result<Self, CommandError> {
+        match self.forbidden {
+            Some(message) if self.nodes.is_empty() => Err(CommandError::Forbidden(message)),
+            _ => Ok(self),
+        }
     }
 
     /// Returns the snapshots of this name, by node.
@@ -169,7 +183,8 @@ async fn create(
     allow_missing: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let existing = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
+    let existing =
+        Answers::ask(client, member_ids(client), &SnapshotAction::List).await.allowed()?;
     let taken: Vec<NodeId> = existing
         .named(name)
         .into_iter()
@@ -191,7 +206,7 @@ async fn create(
     let (began, before) = (Instant::now(), record_of_replicas(client).await?);
     // Only nodes that have just answered are asked. The others count as failed.
     let action = SnapshotAction::CreateWithId { name: name.to_owned(), id: new_trace_id().0 };
-    let begun = Answers::ask(client, existing.nodes.keys().copied(), &action).await;
+    let begun = Answers::ask(client, existing.nodes.keys().copied(), &action).await.allowed()?;
     if let (true, Some(why)) = (begun.nodes.is_empty(), begun.invalid) {
         return Err(CommandError::BadInput(format!("no snapshot was made: {why}")));
     }
@@ -345,7 +360,8 @@ fn report(
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let answers = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
+    let answers =
+        Answers::ask(client, member_ids(client), &SnapshotAction::List).await.allowed()?;
     let gaps = Gaps::ask(client, answers.nodes.keys().copied()).await;
     let mut partial = Vec::new();
     for name in answers.names() {
@@ -446,7 +462,8 @@ fn info_json(node: NodeId, info: &SnapshotInfo) -> Value {
 }
 
 async fn delete(client: &Client, name: &str, output: Output) -> Result<(), CommandError> {
-    let existing = Answers::ask(client, member_ids(client), &SnapshotAction::List).await;
+    let existing =
+        Answers::ask(client, member_ids(client), &SnapshotAction::List).await.allowed()?;
     let found: Vec<NodeId> = existing.named(name).into_keys().collect();
     if found.is_empty() && existing.silent.is_empty() {
         return Err(CommandError::BadInput(format!(
@@ -455,7 +472,7 @@ async fn delete(client: &Client, name: &str, output: Output) -> Result<(), Comma
         )));
     }
     let action = SnapshotAction::Delete { name: name.to_owned() };
-    let deleted = Answers::ask(client, found, &action).await;
+    let deleted = Answers::ask(client, found, &action).await.allowed()?;
     let nodes: Vec<NodeId> = deleted.nodes.keys().copied().collect();
     if output.is_json() {
         output.json(&json!({

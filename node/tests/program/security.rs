@@ -130,6 +130,9 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
     cluster.fails("shop", "tables create more", 5, "make or drop table more");
     cluster.fails("shop", "tables drop carts --yes", 5, "make or drop table carts");
     cluster.fails("shop", "status", 5, "shop may not see how nodes are");
+    for command in ["scrub run", "snapshot list", "snapshot create s", "snapshot delete s"] {
+        cluster.fails("shop", command, 5, "shop may not");
+    }
     cluster.fails("shop", "repair run", 5, "shop may not tell nodes what to do");
     cluster.does("reader", "status");
     cluster.does("reader", "hints");

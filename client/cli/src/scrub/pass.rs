@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures_util::future::join_all;
 use quoit_admin::list_text;
-use quoit_client::{Client, FailureCode};
+use quoit_client::{Cause, Client};
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::NodeId;
 
@@ -45,7 +45,7 @@ pub(super) async fn run(
     for (node, answer) in nodes.iter().zip(answers) {
         match answer {
             Ok(status) => begun.push(status),
-            Err(error) if matches!(error.refusal(), Some((FailureCode::Forbidden, _))) => {
+            Err(error) if error.class().cause == Cause::Forbidden => {
                 return Err(CommandError::Forbidden(one_line(&error)));
             }
             Err(error) => failures.push(format!("{node} has not begun: {}", one_line(&error))),
