@@ -11,6 +11,7 @@
 
 pub mod request;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -236,14 +237,7 @@ impl Reloader {
         let material = read_credentials(&new)?;
         // The node still listens on the addresses of the last start. They decide whether other hosts reach it.
         let rules = new.access.rules(self.running.is_local());
-        let mut serving = self
-            .running
-            .http
-            .data
-            .then_some(self.running.http.listen)
-            .into_iter()
-            .chain(self.running.s3.listen);
-        if let Some(listen) = serving.find(|it| !it.ip().is_loopback() && !new.http.is_guarded()) {
+        if let Some(listen) = unguarded(&self.running, &new) {
             return Err(ReloadError::Unguarded(listen));
         }
         let secret = token_secret(&new)?;
@@ -317,23 +311,28 @@ fn note(audit: &AuditLog, action: &'static str, outcome: AuditOutcome, reason: O
 /// The names of changed settings that a reload does not apply.
 fn needing_restart(running: &Config, new: &Config) -> Vec<String> {
     let (running, new) = (settings(running), settings(new));
-    let mut names = Vec::new();
-    for (section, values) in &new {
-        let (Some(values), Some(others)) =
-            (values.as_table(), running.get(section).and_then(toml::Value::as_table))
-        else {
-            continue;
-        };
-        for (key, value) in values {
-            let name = format!("{section}.{key}");
-            let is_reloaded = RELOADED.iter().any(|it| *it == name || it == section);
-            let is_due = !is_reloaded && !FOR_JOINING.contains(&name.as_str());
-            if others.get(key) != Some(value) && is_due {
-                names.push(name);
+    let mut names = BTreeSet::new();
+    // An optional setting may be in only one of them.
+    for (one, other) in [(&running, &new), (&new, &running)] {
+        for (section, values) in one {
+            for (key, value) in values.as_table().into_iter().flatten() {
+                let name = format!("{section}.{key}");
+                let is_reloaded = RELOADED.iter().any(|it| *it == name || it == section);
+                let is_due = !is_reloaded && !FOR_JOINING.contains(&name.as_str());
+                if other.get(section).and_then(|it| it.get(key)) != Some(value) && is_due {
+                    names.insert(name);
+                }
             }
         }
     }
-    names
+    names.into_iter().collect()
+}
+
+/// An address at which the new settings would serve data or the page to anybody.
+fn unguarded(running: &Config, new: &Config) -> Option<SocketAddr> {
+    let http = (running.http.data || running.http.page).then_some(running.http.listen);
+    let mut serving = http.into_iter().chain(running.s3.listen);
+    serving.find(|it| !it.ip().is_loopback() && !new.http.is_guarded())
 }
 
 /// The beginning of a reason, on one line.
@@ -394,6 +393,16 @@ mod tests {
     }
 
     #[test]
+    fn a_page_that_other_hosts_reach_keeps_its_guard() {
+        let mut running = config(&[]);
+        running.http.listen = ([0, 0, 0, 0], 7_180).into();
+        for page in [false, true] {
+            running.http.page = page;
+            assert_eq!(unguarded(&running, &config(&[])).is_some(), page);
+        }
+    }
+
+    #[test]
     fn only_settings_that_need_a_restart_are_named() {
         let running = config(&[]);
         assert!(needing_restart(&running, &running).is_empty());
@@ -402,6 +411,8 @@ mod tests {
         let mut both = taken.to_vec();
         both.extend([("QUOIT_NODE_LISTEN", "127.0.0.1:7101"), ("QUOIT_STORAGE_SEGMENT_MIB", "9")]);
         assert_eq!(needing_restart(&running, &config(&both)), ["storage.segment_mib"]);
+        let optional = config(&[("QUOIT_STORAGE_SNAPSHOT_DIRECTORY", "/snapshots")]);
+        assert_eq!(needing_restart(&optional, &running), ["storage.snapshot_directory"]);
         let all = config(&[
             ("QUOIT_TLS_REVOKED", "r"),
             ("QUOIT_ACCESS_DEFAULT_ROLE", "none"),
