@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quoit_client::feed::{Scope, Start};
 use quoit_client::tracking::{
     Feed, FeedOptions, IndexDefinition, IndexField, IndexKind, IndexProjection, LaneCount,
     TrackingChange,
@@ -63,12 +64,22 @@ pub(super) async fn run(program: &Program) -> Outcome {
         let _ = client.change_tracking(TABLE, [change]).await;
     }
     program.after_faults().await?;
+    compare_index(program, &calls).await;
+    change_feed(program).await?;
+    // The discard has built the index anew.
+    compare_index(program, &calls).await;
+    if program.are_clocks_right && link.below(8) == 0 { outlast_id(program).await } else { Ok(()) }
+}
+
+/// Each call has stored one of its possible numbers of keys, and the index has as many rows.
+async fn compare_index(program: &Program, calls: &BTreeMap<usize, [usize; 2]>) {
+    let table = &program.table;
     // The index may lag.
     let outcome = program
         .insist(async || {
             let items = table.export().collect().await?;
             let rows = table.index(INDEX).await?.scan().collect().await?;
-            for (call, possible) in &calls {
+            for (call, possible) in calls {
                 let stored = items
                     .iter()
                     .filter(|it| it.key.partition.starts_with(format!("{call}/").as_bytes()))
@@ -86,7 +97,41 @@ pub(super) async fn run(program: &Program) -> Outcome {
         })
         .await;
     program.expect(|it| &mut it.limits, outcome.is_ok(), format!("{outcome:?}"));
-    if program.are_clocks_right && link.below(8) == 0 { outlast_id(program).await } else { Ok(()) }
+}
+
+/// A cursor outlasts a change of the retention, but not a discard.
+async fn change_feed(program: &Program) -> Outcome {
+    let Program { client, table, .. } = program;
+    let change = async |change: TrackingChange| {
+        program.insist(async || Ok(client.change_tracking(TABLE, [change.clone()]).await?)).await
+    };
+    change(feed(Some(Feed::RETENTION_MS_MAX))).await?;
+    let cursor =
+        program.insist(async || Ok(table.watch(Scope::Table, Start::Now).await?.cursor())).await?;
+    let resume = async || table.watch(Scope::Table, Start::Cursor(cursor.clone())).await;
+
+    change(feed(Some(Feed::RETENTION_MS_MIN))).await?;
+    let retention_ms = client.record().table(TABLE).and_then(|it| Some(it.feed()?.retention_ms));
+    program.expect(
+        |it| &mut it.limits,
+        retention_ms == Some(Feed::RETENTION_MS_MIN),
+        format!("the retention is {retention_ms:?} after its change"),
+    );
+    program.insist(async || Ok(table.replace("news", "{}").await?)).await?;
+    let await_news = async || {
+        let mut watch = resume().await?;
+        while watch.next().await?.key.partition != "news" {}
+        Ok(())
+    };
+    program.insist(await_news).await?;
+
+    change(TrackingChange::DiscardEvents).await?;
+    let is_refused = async || match resume().await {
+        Err(error) if error.class().cause == Cause::Missing => Ok(()),
+        Err(error) => Err(error.into()),
+        Ok(_) => Err("a cursor outlasts the discard of its events".into()),
+    };
+    program.insist(is_refused).await
 }
 
 /// An idempotency id holds until shortly before its time, and is free again afterwards.
