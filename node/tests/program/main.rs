@@ -21,6 +21,7 @@ mod directories;
 mod disks;
 mod http;
 mod items;
+mod jobs;
 mod kinds;
 mod library;
 mod members;

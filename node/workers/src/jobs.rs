@@ -22,6 +22,11 @@ pub(crate) const ALL: &[Kind] = &[
     Kind::of::<expiry::Expiry>(),
 ];
 
+/// The names of all jobs.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    ALL.iter().map(|kind| kind.name)
+}
+
 /// The names of the jobs that a record asks for, each with its table if it has one.
 pub fn wanted(record: &ClusterRecord) -> impl Iterator<Item = (&'static str, Option<TableId>)> {
     ALL.iter().flat_map(|kind| {

@@ -12,7 +12,7 @@ mod supervisor;
 
 pub use job::Host;
 pub use jobs::lifecycle::LifecyclePass;
-pub use jobs::wanted;
+pub use jobs::{names, wanted};
 pub use supervisor::Supervisor;
 
 /// Operators name targets in `[log] level`, where `quoit_node` stands for the whole node.

@@ -5,6 +5,7 @@ mod datacenters;
 mod determinism;
 mod feeds;
 mod items;
+mod jobs;
 mod members;
 mod moves;
 mod objects;
