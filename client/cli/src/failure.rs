@@ -7,6 +7,8 @@ use std::process::ExitCode;
 
 use quoit_admin::{Unfit, certificate_advice, safe_text};
 use quoit_client::feed::WatchError;
+use quoit_client::index::IndexError;
+use quoit_client::transaction::TransactionError;
 use quoit_client::{
     CERTIFICATE_REFUSED, ChangeId, ConditionError, ConnectError, EditError, ReadError,
     TableChangeError, TableError, Trail, WriteError, with_sources,
@@ -183,6 +185,34 @@ impl From<EditError> for CommandError {
             }
             EditError::Unknown { id, error } => Self::Unknown(unknown_change(id, &error)),
             error => Self::of(error.class(), text),
+        }
+    }
+}
+
+impl From<TransactionError> for CommandError {
+    fn from(error: TransactionError) -> Self {
+        // The reason may quote stored attributes.
+        let text = safe_text(&one_line(&error)).into_owned();
+        match error.class() {
+            class
+                if class.cause == Cause::Conflict
+                    && matches!(error, TransactionError::Refused(_)) =>
+            {
+                Self::ConditionFalse(text)
+            }
+            class => Self::of(class, text),
+        }
+    }
+}
+
+impl From<IndexError> for CommandError {
+    fn from(error: IndexError) -> Self {
+        let failure = Self::of(error.class(), one_line(&error));
+        match error {
+            IndexError::NotActive { .. } => {
+                failure.advised(&format!("`{} status` shows the progress", command::client()))
+            }
+            _ => failure,
         }
     }
 }

@@ -6,7 +6,7 @@ mod verify;
 use clap::{Args, Subcommand};
 use quoit_admin::{WrittenIndex, field_text, index_json, safe_text};
 use quoit_client::Client;
-use quoit_client::index::{Index, IndexError};
+use quoit_client::index::Index;
 use quoit_client::tracking::{
     self, Awaited, IndexProjection, Phase, SweepProgress, TrackingChange, WaitError,
 };
@@ -98,13 +98,7 @@ pub(crate) async fn run(
 impl NamedIndex {
     /// Returns the handle of the index, if it is active.
     async fn find(&self, client: &Client) -> Result<Index, CommandError> {
-        let found = tables::find(client, &self.table).await?.index(&self.name).await;
-        found.map_err(|error| match error {
-            IndexError::Read(error) => error.into(),
-            IndexError::Unknown { .. } => CommandError::BadInput(one_line(&error)),
-            _ => CommandError::NotDone(one_line(&error))
-                .advised(&format!("`{} status` shows the progress", command::client())),
-        })
+        Ok(tables::find(client, &self.table).await?.index(&self.name).await?)
     }
 }
 

@@ -7,15 +7,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quoit_admin::{
     ContextText, ReportedKey, TRANSACTION_JSON_BYTES_MAX, TransactionReport, WrittenTransaction,
-    safe_text,
 };
-use quoit_client::transaction::{Committed, KeyResult, Obstacle, TransactionError, TransactionId};
+use quoit_client::transaction::{Committed, KeyResult, TransactionError, TransactionId};
 use quoit_client::{Client, TableError, TraceId};
 use serde_json::json;
 
 use crate::arguments::ConnectionOptions;
 use crate::change::{shown, shown_value};
-use crate::failure::{CommandError, missing_table, one_line};
+use crate::failure::{CommandError, missing_table};
 use crate::import::source::{self, SourceError};
 use crate::output::{Output, note};
 use crate::render::Grid;
@@ -175,31 +174,18 @@ impl TransactArguments {
         report: &TransactionReport,
         output: Output,
     ) -> CommandError {
-        // The reason may quote stored attributes.
-        let text = safe_text(&one_line(&error)).into_owned();
-        match error {
-            TransactionError::Refused(ref reasons) => {
-                let json = json!({"done": false, "reasons": report.reasons_json(reasons)});
-                output.tell_failure(json);
-                if reasons.iter().any(|it| it.obstacle == Some(Obstacle::ConditionFalse)) {
-                    CommandError::ConditionFalse(text)
-                } else if error.is_conflict() {
-                    CommandError::NotDone(text)
-                } else {
-                    CommandError::BadInput(text)
-                }
+        match &error {
+            TransactionError::Refused(reasons) => {
+                output
+                    .tell_failure(json!({"done": false, "reasons": report.reasons_json(reasons)}));
             }
             TransactionError::Unknown { id, error } => {
-                self.unknown(id, &error.why_unknown(), output)
+                return self.unknown(*id, &error.why_unknown(), output);
             }
-            TransactionError::Write(error) => {
-                if error.is_unknown() {
-                    output.tell_failure(json!({"done": null}));
-                }
-                error.into()
-            }
-            error => CommandError::of(error.class(), text),
+            error if error.is_unknown() => output.tell_failure(json!({"done": null})),
+            _ => {}
         }
+        error.into()
     }
 
     fn unknown(&self, id: TransactionId, reason: &str, output: Output) -> CommandError {

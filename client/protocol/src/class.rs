@@ -8,7 +8,8 @@ use crate::{Failure, FailureCode};
 pub struct Class {
     /// Why the call has failed.
     pub cause: Cause,
-    /// Whether the call may have taken effect nonetheless, or may still do so. Otherwise it is certainly not done.
+    /// Whether the call has or may have taken effect nonetheless, wholly or in part, or may still do so. Otherwise it is certainly not
+    /// done.
     pub is_unknown: bool,
 }
 

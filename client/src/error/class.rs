@@ -94,7 +94,8 @@ classes! {
         Self::Write(error) => error.class(),
     }
     crate::DeletePartitionError {
-        Self { error, .. } => error.class(),
+        Self { error, deleted: 0 } => error.class(),
+        Self { error, .. } => error.class().cause.unknown(),
     }
     crate::UpdateError {
         Self::Latest { .. } => Cause::Invalid.not_done(),

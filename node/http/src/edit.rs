@@ -81,24 +81,32 @@ pub(crate) async fn make(
 }
 
 fn problem_of(error: EditError, returns_old: bool) -> Problem {
-    let decided = |kind| {
-        let mut problem = Problem::not_done(kind, error.to_string());
-        problem.is_searched = true;
-        problem
-    };
     match &error {
         EditError::ConditionFalse { item } if returns_old => {
-            decided(Kind::PreconditionFailed).with_old(item.as_ref().map_or(Json::Null, item_json))
+            let old = item.as_ref().map_or(Json::Null, item_json);
+            Problem::from(error).with_old(old)
         }
-        EditError::ConditionFalse { .. } | EditError::ItemsLost { .. } => {
-            decided(Kind::PreconditionFailed)
-        }
-        EditError::Invalid { .. } => decided(Kind::Unfit),
-        EditError::Unknown { id, error } => {
-            changes::problem_of(ConditionError::Unknown { id: *id, error: error.clone() })
-        }
-        EditError::Write(error) => changes::problem_of(ConditionError::Write(error.clone())),
-        _ => Problem::unknown(error.to_string()),
+        _ => error.into(),
+    }
+}
+
+impl From<EditError> for Problem {
+    fn from(error: EditError) -> Self {
+        let text = error.to_string();
+        let kind = match error {
+            EditError::ConditionFalse { .. } | EditError::ItemsLost { is_done: false } => {
+                Kind::PreconditionFailed
+            }
+            EditError::Invalid { .. } => Kind::Unfit,
+            EditError::Unknown { id, error } => {
+                return changes::problem_of(ConditionError::Unknown { id, error });
+            }
+            EditError::Write(error) => return changes::problem_of(ConditionError::Write(error)),
+            _ => return Self::unknown(text),
+        };
+        let mut problem = Self::not_done(kind, text);
+        problem.is_searched = true;
+        problem
     }
 }
 

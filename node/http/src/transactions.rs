@@ -10,15 +10,15 @@ use quoit_admin::{
     ContextText, TRANSACTION_JSON_BYTES_MAX, TransactionReport, WrittenTransaction, stored_name,
 };
 use quoit_client::transaction::{
-    IDEMPOTENCY_ID_BYTES_MAX, Obstacle, Transaction, TransactionError, TransactionId,
-    UnfitTransaction,
+    IDEMPOTENCY_ID_BYTES_MAX, Transaction, TransactionError, TransactionId, UnfitTransaction,
 };
-use quoit_client::with_sources;
+use quoit_client::{Cause, with_sources};
 use quoit_gateway::{Need, Requester};
 use tokio::time::Instant;
 
 use crate::changes::REPEATS;
 use crate::edit;
+use crate::failure::kind_of;
 use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::Query;
 use crate::response::{self, Response};
@@ -108,31 +108,34 @@ async fn prepare(
 }
 
 fn problem_of(error: TransactionError, report: &TransactionReport, identity: &Identity) -> Problem {
-    let not_done = |kind| Problem::not_done(kind, with_sources(&error));
     match &error {
         TransactionError::Refused(reasons) => {
-            let kind = if reasons.iter().any(|it| it.obstacle == Some(Obstacle::ConditionFalse)) {
-                Kind::PreconditionFailed
-            } else if error.is_conflict() {
-                Kind::TransactionConflict
-            } else {
-                Kind::Unfit
-            };
-            let mut problem = not_done(kind).with_reasons(report.reasons_json(reasons));
+            let reasons = report.reasons_json(reasons);
+            let mut problem = Problem::from(error).with_reasons(reasons);
             problem.is_searched = true;
             problem
         }
-        TransactionError::Mismatch => not_done(Kind::IdempotencyMismatch),
-        TransactionError::Unfit(UnfitTransaction::TooLarge(_)) => not_done(Kind::TooLarge),
-        TransactionError::Unfit(_)
-        | TransactionError::NotRegister { .. }
-        | TransactionError::Invalid { .. } => not_done(Kind::CannotBeHad),
         TransactionError::Unknown { id, error } => unknown(*id, &error.why_unknown(), identity),
-        TransactionError::Write(error) => error.clone().into(),
-        TransactionError::Read(error) => {
-            Problem::from(error.clone()).with_outcome(WriteOutcome::NotDone)
-        }
-        _ => Problem::unknown(with_sources(&error)),
+        _ => error.into(),
+    }
+}
+
+impl From<TransactionError> for Problem {
+    fn from(error: TransactionError) -> Self {
+        let (class, text) = (error.class(), with_sources(&error));
+        let kind = match (error, class.cause) {
+            (TransactionError::Refused(_), Cause::Contended) => Kind::TransactionConflict,
+            (TransactionError::Refused(_), Cause::Invalid) => Kind::Unfit,
+            (TransactionError::Mismatch, _) => Kind::IdempotencyMismatch,
+            (TransactionError::Unfit(UnfitTransaction::TooLarge(_)), _) => Kind::TooLarge,
+            (TransactionError::Write(error), _) => return error.into(),
+            (TransactionError::Read(error), _) => {
+                return Self::from(error).with_outcome(WriteOutcome::NotDone);
+            }
+            _ if class.is_unknown => return Self::unknown(text),
+            _ => kind_of(class),
+        };
+        Self::not_done(kind, text)
     }
 }
 

@@ -4,10 +4,14 @@ use std::process::ExitCode;
 
 use quoit_cli::CommandError;
 use quoit_client::feed::WatchError;
-use quoit_client::objects::ObjectError;
+use quoit_client::index::IndexError;
+use quoit_client::objects::{BucketError, ObjectError};
+use quoit_client::tracking::Phase;
+use quoit_client::transaction::{TransactionError, UnfitTransaction};
 use quoit_client::{
-    DatacenterError, EditError, Exceeded, FailureCode, Level, OperationError, ReadError,
-    SchemaError, TableChangeError, TableId, TableOptions, Trail, WriteError,
+    ConditionError, ConflictPolicy, DatacenterError, EditError, Exceeded, FailureCode, Level,
+    OperationError, ReadError, SchemaError, TableChangeError, TableError, TableId, TableOptions,
+    Trail, WriteError,
 };
 use quoit_dynamodb::answer_to as dynamodb;
 use quoit_http::answer_to as http;
@@ -69,7 +73,7 @@ fn exit(error: impl Into<CommandError>) -> String {
 }
 
 fn line(call: &str, failure: &str, [exit, http, dynamodb, s3, nbd]: [&str; 5]) -> String {
-    format!("{call:7}{failure:27}{exit:5}{http:19}{dynamodb:32}{s3:20}{nbd}\n")
+    format!("{call:7}{failure:27}{exit:5}{http:20}{dynamodb:32}{s3:20}{nbd}\n")
 }
 
 fn of_read(name: &str, it: &ReadError) -> String {
@@ -98,6 +102,27 @@ fn of_watch(name: &str, it: &WatchError) -> String {
     line("watch", name, [&exit(it.clone()), &http(it.clone()), &dynamodb(it.clone()), "-", "-"])
 }
 
+fn of_condition(name: &str, it: &ConditionError) -> String {
+    line("if", name, [&exit(it.clone()), &http(it.clone()), "-", "-", "-"])
+}
+
+fn of_edit(name: &str, it: &EditError) -> String {
+    line("edit", name, [&exit(it.clone()), &http(it.clone()), &dynamodb(it.clone()), "-", "-"])
+}
+
+fn of_transaction(name: &str, it: &TransactionError) -> String {
+    line("steps", name, [&exit(it.clone()), &http(it.clone()), &dynamodb(it.clone()), "-", "-"])
+}
+
+/// The answers of DynamoDB depend on the index, so the tests of its queries have them.
+fn of_index(name: &str, it: &IndexError) -> String {
+    line("index", name, [&exit(it.clone()), &http(it.clone()), "-", "-", "-"])
+}
+
+fn of_bucket(name: &str, it: &BucketError) -> String {
+    line("bucket", name, [&exit(it.clone()), "-", "-", &s3(it.clone()), "-"])
+}
+
 fn of_volume(name: &str, it: &VolumeError) -> String {
     let nbd = quoit_nbd::errno_of(it).to_string();
     line("volume", name, [&exit(quoit_nbd::failure(it.clone())), "-", "-", "-", &nbd])
@@ -105,8 +130,8 @@ fn of_volume(name: &str, it: &VolumeError) -> String {
 
 /// The lines of some variants of an error.
 macro_rules! lines {
-    ($line:ident, $error:ident: $($variant:ident $(($field:expr))?),*) => {
-        &[$($line(stringify!($variant), &$error::$variant $(($field))?)),*].concat()
+    ($line:ident, $error:ident: $($variant:ident $(($field:expr))? $({$($fields:tt)*})?),*) => {
+        &[$($line(stringify!($variant), &$error::$variant $(($field))? $({$($fields)*})?)),*].concat()
     };
 }
 
@@ -129,5 +154,23 @@ fn each_failure_has_its_answer_in_each_front_end() {
         lines!(of_watch, WatchError: CursorExpired, FeedEnded, OtherTable, OtherScope, BeyondEnd);
     text += lines!(of_volume, VolumeError: Invalid(name()), NotFound(name()), Exists(name()), InUse(name()), Closed);
     text += lines!(of_volume, VolumeError: ReadOnly, BeyondEnd, Fenced, Full, Stalled, Missing);
+    let phase = Phase::Filling;
+    text += lines!(of_watch, WatchError: NoFeed { table: name() }, NotActive { phase });
+    text += lines!(of_index, IndexError: Unknown { table: name(), name: name(), known: vec![] });
+    text += lines!(of_index, IndexError: NotActive { name: name(), phase });
+    let unknown = TableError::Unknown { name: name(), known: vec![] };
+    text += lines!(of_bucket, BucketError: Table(unknown), NoBucket { name: name() }, Read(ReadError::Closed));
+    let id = "1".repeat(48).parse().expect("an id");
+    let closed = || WriteError::Closed;
+    text += lines!(of_condition, ConditionError: NotPromised { table: name(), why: name() }, Read(ReadError::Closed));
+    text += lines!(of_condition, ConditionError: Unknown { id, error: closed() }, Unconfirmed(ReadError::Closed));
+    text += lines!(of_edit, EditError: ConditionFalse { item: None }, Invalid { reason: name() });
+    text +=
+        lines!(of_edit, EditError: ItemsLost { is_done: false }, Unknown { id, error: closed() });
+    let id = "1".repeat(56).parse().expect("an id");
+    text += lines!(of_transaction, TransactionError: Refused(vec![]), Mismatch, Overtaken { rounds: 9 });
+    text += lines!(of_transaction, TransactionError: Unfit(UnfitTransaction::TooLarge(9)), Invalid { reason: name() });
+    text += lines!(of_transaction, TransactionError: NotRegister { table: name(), policy: ConflictPolicy::Latest });
+    text += lines!(of_transaction, TransactionError: Unknown { id, error: closed() }, Write(closed()), Read(ReadError::Closed));
     assert!(text == include_str!("answers.txt"), "the answers are now:\n{text}");
 }

@@ -138,7 +138,7 @@ impl From<TransactionError> for Error {
             ),
             TransactionError::Write(cause) => EditError::Write(cause).into(),
             TransactionError::Read(cause) => cause.into(),
-            other => Self::invalid(other),
+            other => by_class(other.class(), &other),
         }
     }
 }
