@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 use quoit_objects::table::{PAGE_ROWS, RACES_MAX, in_batches, key_of};
+use quoit_protocol::Key;
 use quoit_protocol::change::KeyCondition;
 use quoit_ring::VnodeIndex;
 
@@ -21,8 +23,8 @@ use crate::{Error, Volumes};
 /// Number of regions or virtual nodes that are collected at the same time.
 pub(crate) const AT_ONCE: usize = 8;
 
-/// The points of all images at one moment. The default keeps every piece.
-#[derive(Debug, Default)]
+/// The points of all images at one moment.
+#[derive(Debug)]
 pub(crate) struct Survey {
     catalog: Catalog,
     cuts: Vec<Cut>,
@@ -50,6 +52,23 @@ impl Survey {
     }
 }
 
+type Regions = Vec<(Region, BTreeSet<Piece>)>;
+
+/// The position of a walk over the pieces of a virtual node.
+struct Search {
+    vnode: VnodeIndex,
+    after: Option<Key>,
+    /// The last region of a page may have further pieces in the next one.
+    unfinished: Option<(Region, BTreeSet<Piece>)>,
+    has_ended: bool,
+}
+
+impl Search {
+    fn of(vnode: VnodeIndex) -> Self {
+        Self { vnode, after: None, unfinished: None, has_ended: false }
+    }
+}
+
 impl Volumes {
     /// Deletes all dead pieces of the table, and returns their number. To repeat this after an error does no harm.
     ///
@@ -68,26 +87,39 @@ impl Volumes {
 
     /// The same for one virtual node. If a restore has been silent for minutes, the whole table is collected.
     pub async fn collect_vnode(&self, vnode: VnodeIndex) -> Result<u64, Error> {
-        let survey = self.survey().await?;
-        if self.release_if_silent(&survey.catalog.restoring, Patience::OF_PASS).await? {
+        let (look, _) = self.look().await?;
+        if self.release_if_silent(&look.catalog.restoring, Patience::OF_PASS).await? {
             return self.collect().await;
         }
-        self.collect_by(&survey, vnode).await
+        // Each fence makes a change of the catalog begin again, so a turn that would delete nothing has none.
+        let mut search = Search::of(vnode);
+        while let Some(regions) = self.next_regions(&mut search).await? {
+            if regions.iter().any(|(_, pieces)| !look.dead(pieces).is_empty()) {
+                return self.collect_by(&self.survey().await?, vnode).await;
+            }
+        }
+        Ok(0)
+    }
+
+    /// A survey without its fence, which allows no deletion; and the stored catalog.
+    async fn look(&self) -> Result<(Survey, Option<Bytes>), Error> {
+        let (catalog, held) = self.catalog().await?;
+        let images = Vec::from_iter(catalog.images.values().copied());
+        let cuts = in_batches(images, |image| self.cut(image).boxed()).await?;
+        Ok((Survey { catalog, cuts }, held.value()))
     }
 
     pub(crate) async fn survey(&self) -> Result<Survey, Error> {
         for race in 0..RACES_MAX {
-            let (catalog, held) = self.catalog().await?;
-            let Some(same) = held.value() else { return Ok(Survey::default()) };
-            let images = Vec::from_iter(catalog.images.values().copied());
-            let cuts = in_batches(images, |image| self.cut(image).boxed()).await?;
+            let (survey, stored) = self.look().await?;
+            let Some(same) = stored else { return Ok(survey) };
             // The condition names the value, so that the collectors of several clones do not fence each other.
             if self
                 .keys
                 .set_if(key_of(CATALOG), Some(same.clone()), KeyCondition::Value(same))
                 .await?
             {
-                return Ok(Survey { catalog, cuts });
+                return Ok(survey);
             }
             self.keys.back_off(race).await;
         }
@@ -95,27 +127,35 @@ impl Volumes {
     }
 
     async fn collect_by(&self, survey: &Survey, vnode: VnodeIndex) -> Result<u64, Error> {
-        let (mut after, mut deleted) = (None, 0);
-        let mut regions = Vec::<(Region, BTreeSet<Piece>)>::new();
-        loop {
-            let page = self.pieces.some_keys(vnode, after, PAGE_ROWS).await?;
-            for (region, piece) in page.keys.iter().filter_map(Piece::of_key) {
-                match regions.last_mut().filter(|(last, _)| *last == region) {
-                    Some((_, pieces)) => _ = pieces.insert(piece),
-                    None => regions.push((region, [piece].into())),
-                }
-            }
-            after = page.after;
-            let unfinished = regions.pop_if(|_| after.is_some());
-            for (region, pieces) in std::mem::replace(&mut regions, Vec::from_iter(unfinished)) {
+        let mut search = Search::of(vnode);
+        let mut deleted = 0;
+        while let Some(regions) = self.next_regions(&mut search).await? {
+            for (region, pieces) in regions {
                 let dead = survey.dead(&pieces);
                 deleted += dead.len() as u64;
                 self.delete_pieces(region, dead).await?;
             }
-            if after.is_none() {
-                return Ok(deleted);
+        }
+        Ok(deleted)
+    }
+
+    /// The regions that the next page of keys completes; `None` after the last page.
+    async fn next_regions(&self, search: &mut Search) -> Result<Option<Regions>, Error> {
+        if search.has_ended {
+            return Ok(None);
+        }
+        let page = self.pieces.some_keys(search.vnode, search.after.take(), PAGE_ROWS).await?;
+        let mut regions = Vec::from_iter(search.unfinished.take());
+        for (region, piece) in page.keys.iter().filter_map(Piece::of_key) {
+            match regions.last_mut().filter(|(last, _)| *last == region) {
+                Some((_, pieces)) => _ = pieces.insert(piece),
+                None => regions.push((region, [piece].into())),
             }
         }
+        search.has_ended = page.after.is_none();
+        search.after = page.after;
+        search.unfinished = regions.pop_if(|_| !search.has_ended);
+        Ok(Some(regions))
     }
 
     pub(crate) async fn delete_pieces(

@@ -66,7 +66,7 @@ impl Job for DeadPieces {
     }
 
     fn pause(&self, context: &Context, took: Duration) -> Duration {
-        // Each collection fences the catalog. A snapshot or a clone succeeds only between two of them.
+        // Each collection that deletes pieces fences the catalog. A snapshot or a clone succeeds only between two of them.
         let rest = (9 * took).min(REST_MAX);
         Duration::from_millis(self.due_ms.saturating_sub(now_ms(context))).min(LOOK_PAUSE).max(rest)
     }

@@ -108,6 +108,15 @@ fn an_abandoned_restore_into_a_new_table_can_be_repeated() {
 }
 
 #[test]
+fn a_pass_without_dead_pieces_makes_no_change_of_the_catalog_begin_again() {
+    let memory = with_pieces(3);
+    memory.state().rivals.push(Box::new(|| panic!("the pass has written the catalog")));
+    for vnode in record().vnodes.all() {
+        assert_eq!(wait(volumes_in(&memory).collect_vnode(vnode)), Ok(0));
+    }
+}
+
+#[test]
 fn the_requests_for_empty_space_do_not_grow_with_its_size() {
     let memory = with_pieces(1);
     let before = memory.state().requests;
