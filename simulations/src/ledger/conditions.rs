@@ -95,7 +95,11 @@ impl Ledger {
         };
         let history = &self.keys[&table_key(operation)];
         let was_before = |id: &&u32| {
-            **id != held.id && self.writes[*id].acknowledged.is_some_and(|at| at < began_us)
+            let write = &self.writes[*id];
+            // A key whose value has expired is absent. Invariant 5 judges the time of the first read of the put.
+            **id != held.id
+                && write.acknowledged.is_some_and(|at| at < began_us)
+                && !self.may_have_expired(write, now_us)
         };
         let other = match given_us {
             Some(given_us) => self.written_between(operation, given_us),
