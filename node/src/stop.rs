@@ -2,7 +2,7 @@
 //! the other end of its nodes' standard inputs, so its nodes stop even if `quoit up` is killed.
 
 use std::fmt;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal};
 
 use quoit_cli::is_signal_ignored;
 use tokio::signal::unix::{Signal, SignalKind, signal};
