@@ -519,7 +519,7 @@ mod tests {
         Answers {
             nodes: [(NodeId(1), complete), (NodeId(2), failed)].into(),
             silent: [(NodeId(3), "no answer".to_owned())].into(),
-            invalid: None,
+            ..Answers::default()
         }
     }
 
