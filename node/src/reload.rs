@@ -78,6 +78,9 @@ pub(crate) const RELOADED: [&str; 24] = [
 const FOR_JOINING: [&str; 4] =
     ["cluster.contacts", "node.datacenter", "node.rack", "node.capacity"];
 
+/// Settings by which nodes form a new cluster. To replace them by contacts needs no restart.
+const FOR_FOUNDING: [&str; 3] = ["cluster.members", "cluster.replication", "cluster.vnodes"];
+
 /// Why a reload was refused. Nothing has changed. Correct the files, and reload again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
@@ -318,7 +321,10 @@ fn needing_restart(running: &Config, new: &Config) -> Vec<String> {
             for (key, value) in values.as_table().into_iter().flatten() {
                 let name = format!("{section}.{key}");
                 let is_reloaded = RELOADED.iter().any(|it| *it == name || it == section);
-                let is_due = !is_reloaded && !FOR_JOINING.contains(&name.as_str());
+                let is_removed = new.get(section).and_then(|it| it.get(key)).is_none();
+                let is_for_start = FOR_JOINING.contains(&name.as_str())
+                    || (is_removed && FOR_FOUNDING.contains(&name.as_str()));
+                let is_due = !is_reloaded && !is_for_start;
                 if other.get(section).and_then(|it| it.get(key)) != Some(value) && is_due {
                     names.insert(name);
                 }
