@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use quoit_client::Context;
-use quoit_sandbox::{Up, until};
+use quoit_sandbox::{Up, until, wanted};
 
 use crate::cluster;
 use crate::directories::add_directories;
@@ -50,9 +50,14 @@ fn no_snapshot_is_complete_without_the_only_copy_of_a_value_until_its_loss_is_ac
     spoil(&up, "n1", value_of(b'a'));
     assert!(!up.command(&["get", "t", "a"]).output().expect("it runs").status.success());
     until("the loss shows", || up.json(&["status"])["problems"].to_string().contains("table t "));
-    let made = up.command(&["snapshot", "create", "short"]).output().expect("it runs");
-    assert!(!made.status.success() && !is_restorable(&up, "short", &["n1/data"]));
-    assert!(up.run(&["snapshot", "list"]).contains("short on n1 does not count in 1 virtual node"));
+    // Until the intact value has left the damaged file, a part counts for none of this file's virtual nodes.
+    until("a snapshot lacks only the lost value", || {
+        let made = up.command(&["snapshot", "create", "short"]).output().expect("it runs");
+        assert!(!made.status.success() && !is_restorable(&up, "short", &["n1/data"]));
+        let list = up.run(&["snapshot", "list"]);
+        up.run(&["snapshot", "delete", "short"]);
+        wanted(list, |it| it.contains("short on n1 does not count in 1 virtual node:"))
+    });
     up.run(&["repair", "accept-loss", "--node", "n1", "--all"]);
     up.wait_for_states(&["serving"]);
     up.run(&["snapshot", "create", "whole"]);
