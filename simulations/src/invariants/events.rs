@@ -56,13 +56,14 @@ pub(crate) fn find_gap(events: &[&FeedEvent], decided: &Decided) -> Option<Strin
 /// or by a release: no value expires under an intent. Its expiry may also be renewed, if its attribute had ended before.
 fn has_right_kind(event: &FeedEvent, decided: &Decided) -> bool {
     let is_release = decided.releases.contains(&event.stamp);
-
     let expires = event.old.as_ref().and_then(|old| old.expires).map(|time| time.wall());
     let was_live = is_release || expires.is_none_or(|end| end >= event.time);
     let is_renewal = event.old.iter().zip(&event.new).any(|(old, new)| {
         (old.written, old.checksum) == (new.written, new.checksum) && old.expires != new.expires
     });
-    let is_outdated = decided.rule_ended.is_some() && decided.rule_ended <= expires;
+    // A value that was written after the end of a rule does not expire by it, however early its expiry is.
+    let written = event.old.as_ref().map(|old| old.written.wall());
+    let is_outdated = decided.rule_ended.is_some() && decided.rule_ended <= expires.max(written);
     match event.kind {
         EventKind::Put => event.new.len() == 1 && (was_live || (is_renewal && is_outdated)),
         EventKind::Delete => event.new.is_empty() && event.old.is_some() && was_live,
