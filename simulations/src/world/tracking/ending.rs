@@ -139,7 +139,9 @@ impl World {
                 return Some(format!("{name} still has {flag:?}"));
             }
             let version = set_of(&row.read.found)?.versions().last()?.clone();
-            outboxes::has_work(&version, table.is_tracked(), now).then(|| {
+            // The sweep of an index passes over an older value that gets no entry. Only a feed needs the expiry of this value.
+            let is_followed = table.feed().is_some() || version.extension.is_some();
+            outboxes::has_work(&version, table.is_tracked() && is_followed, now).then(|| {
                 let events = version.extension.as_ref().map(|it| it.outbox.len());
                 let (ballot, due, expires) = (version.dot, version.due(), version.expires);
                 format!("at {now}, {name} has {events:?} events, is due at {due:?} and expires at {expires:?}: {ballot:?}")
