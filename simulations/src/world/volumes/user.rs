@@ -139,7 +139,9 @@ impl User {
         let (start, count) = (self.below(SECTORS as u64), 1 + self.below(2) * self.below(10));
         let sectors = start as usize..SECTORS.min((start + count) as usize);
         contents[sectors.clone()].fill(stamp);
-        self.service(key).states.push((self.link.now_us(), contents));
+        // Zeros in place of zeros change nothing, so even a fenced server may acknowledge them.
+        let unchanged = self.service(key).states.last().copied().filter(|it| it.1 == contents);
+        self.service(key).states.push(unchanged.unwrap_or((self.link.now_us(), contents)));
         let (offset, is_durable) = (FIRST_BYTES + start * SECTOR_BYTES, self.below(6) == 0);
         let data = Vec::from_iter(sectors.map(|at| sector(at, stamp))).concat();
         match stamp == 0 && self.below(4) > 0 {
