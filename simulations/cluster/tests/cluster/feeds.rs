@@ -15,7 +15,7 @@ use quoit_core::peer::PeerMessage;
 use quoit_protocol::feed::{EventKind, FeedEvent};
 use quoit_protocol::{Key, Sibling, TableChange};
 use quoit_ring::tracking::{FeedOptions, Lane, LaneCount, Tracking, TrackingChange};
-use quoit_ring::{ConflictPolicy, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, NodeId, TableId, TableOptions};
 use quoit_storage::version::Content;
 
 use crate::world::{World, key, options};
@@ -57,13 +57,17 @@ impl Tracked {
         Self::in_world(World::new(seed, 3), ConflictPolicy::Register, tracking)
     }
 
-    pub fn in_world(
+    pub fn in_world(world: World, policy: ConflictPolicy, tracking: Vec<TrackingChange>) -> Self {
+        Self::with_options(world, options(policy), tracking)
+    }
+
+    pub fn with_options(
         mut world: World,
-        policy: ConflictPolicy,
+        options: TableOptions,
         tracking: Vec<TrackingChange>,
     ) -> Self {
         world.form();
-        let (name, options, datacenters) = ("t".to_owned(), options(policy), Vec::new());
+        let (name, datacenters) = ("t".to_owned(), Vec::new());
         let change = TableChange::CreateTracked { name, options, datacenters, tracking };
         Self { table: world.table_by("t", change), world }
     }

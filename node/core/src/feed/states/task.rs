@@ -19,6 +19,8 @@ use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnRequest};
 const PATIENCE_MS: u64 = 1_000;
 /// The same once a majority has answered. One slow replica must not slow down the lane.
 const STRAGGLER_MS: u64 = 20;
+/// The pauses before a task asks again, if all replicas have refused to clear a flag, in milliseconds.
+const CLEAR_PAUSES_MS: [u64; 3] = [20, 60, 180];
 
 /// A task in progress.
 pub(super) struct StateTask {
@@ -38,8 +40,7 @@ pub(super) struct StateTask {
 
 enum Step {
     Collecting(Box<Collection>),
-    /// With whether a replica has a change that the event does not cover.
-    Clearing(bool),
+    Clearing(Clearing),
     Refreshing,
     /// Asks the other replicas whether the changes since this time are published.
     Inquiring(HybridTime),
@@ -58,6 +59,16 @@ struct Collection {
     level: Level,
     /// Whether a read of all primaries was tried.
     has_read_all: bool,
+}
+
+struct Clearing {
+    action: FlagAction,
+    /// Whether a replica has a change that the event does not cover.
+    has_more: bool,
+    /// Number of pauses so far.
+    pauses: usize,
+    /// When the present pause ends.
+    again_at: Option<Instant>,
 }
 
 impl StateTask {
@@ -113,8 +124,9 @@ impl StateTask {
                 Step::Collecting(Box::new(Collection { flags, state: None, level, has_read_all }))
             }
             KeyTask::Clear(published) => {
-                self.ask(all, &FlagAction::Clear(published), turn);
-                Step::Clearing(false)
+                let action = FlagAction::Clear(published);
+                self.ask(all, &action, turn);
+                Step::Clearing(Clearing { action, has_more: false, pauses: 0, again_at: None })
             }
             KeyTask::Refresh(_) => {
                 self.ask(all, &FlagAction::AwaitExpiry, turn);
@@ -132,11 +144,20 @@ impl StateTask {
     }
 
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        (!self.awaited.is_empty()).then_some(self.patience)
+        match self.step {
+            Step::Clearing(Clearing { again_at: Some(at), .. }) => Some(at),
+            _ => (!self.awaited.is_empty()).then_some(self.patience),
+        }
     }
 
     pub(super) fn on_deadline(&mut self, turn: &mut Turn<'_>) -> Progress {
         self.awaited.clear();
+        if let Step::Clearing(clearing) = &mut self.step
+            && clearing.again_at.take().is_some()
+        {
+            let action = clearing.action.clone();
+            self.ask(|_| true, &action, turn);
+        }
         self.go_on(turn)
     }
 
@@ -157,9 +178,19 @@ impl StateTask {
                 collection.flags.add(replica);
                 self.hurry(turn);
             }
-            (Step::Clearing(has_more), FlagAnswer::Changed(flag)) => {
-                *has_more |= flag.is_some_and(|flag| flag.is_changed);
+            (Step::Clearing(clearing), FlagAnswer::Changed(flag)) => {
+                clearing.has_more |= flag.is_some_and(|flag| flag.is_changed);
                 self.hurry(turn);
+            }
+            // One replica without the flag proves to the others that the set is published. If all have refused, the event would be
+            // repeated, and the writes of its batch could fill their queues at the same moment again.
+            (Step::Clearing(clearing), FlagAnswer::Refused)
+                if self.awaited.is_empty() && self.answered == 0 =>
+            {
+                let pause_ms = CLEAR_PAUSES_MS.get(clearing.pauses);
+                let again_at = pause_ms.map(|ms| turn.instant().plus_ms(*ms));
+                clearing.again_at = again_at.filter(|at| *at < self.patience);
+                clearing.pauses += 1;
             }
             (Step::Inquiring(since), FlagAnswer::Read(it)) if it.is_published(*since, now) => {
                 let (own, published) = (turn.own(), Published { dots: it.dots, at: now });
@@ -206,9 +237,10 @@ impl StateTask {
             Step::Collecting(_) => self.conclude_collection(turn),
             Step::Done(done) => Some(std::mem::take(done)),
             _ if !self.awaited.is_empty() => None,
+            Step::Clearing(Clearing { again_at: Some(_), .. }) => None,
             // A flag that stays only repeats the event, so a key without a majority does not stop the lane. Unless the feed is
             // active, each further read would make another event: then the due job reports what is left.
-            Step::Clearing(has_more) => {
+            Step::Clearing(Clearing { has_more, .. }) => {
                 let is_active =
                     feed_of(self.table, turn).is_some_and(|it| it.phase == Phase::Active);
                 Some(TaskDone { has_more: *has_more && is_active, ..TaskDone::default() })

@@ -50,6 +50,20 @@ fn each_write_is_published_at_once_and_only_once() {
     }
 }
 
+/// A batch is stored at the moment at which its flags are to be cleared, and fills the queue.
+#[test]
+fn a_full_queue_of_the_only_replica_does_not_repeat_events_for_ever() {
+    for policy in POLICIES {
+        let world = World::with(1, 1, |config| config.storage_requests_max = 1);
+        let single = TableOptions { replication: 1, ..options(policy) };
+        let mut it = Tracked::with_options(world, single, vec![feed(1)]);
+        it.replace(put("k", "v"));
+        it.world.run_ms(10_000);
+        assert_eq!(it.shown_events(), ["put k:  -> v"], "{policy}");
+        assert_eq!(it.lags_ms(), [0]);
+    }
+}
+
 #[test]
 fn a_publisher_waits_for_the_flag_of_a_replica_in_another_datacenter() {
     let world = World::placed(20, &["west", "west", "west", "east"], 8, |_| {});
