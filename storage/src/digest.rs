@@ -34,6 +34,7 @@
 mod checkpoint;
 mod leaves;
 mod separate;
+mod sparse;
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -244,7 +245,7 @@ impl Digests {
     /// Changes a leaf of one part, and that part's figures if it keeps any.
     fn change_leaf(&mut self, part: (Placement, FamilyId), leaf: usize, delta: &Delta) {
         let leaves = self.leaves.entry(part).or_insert_with(Leaves::new);
-        leaves.permanent[leaf] ^= delta.permanent;
+        *leaves.permanent.get_mut(leaf) ^= delta.permanent;
         for change in &delta.buckets {
             // The delta has the end that follows from the pair alone. Rounding it here finds the bucket of a removed
             // pair also after the grid has become coarser.
@@ -263,7 +264,8 @@ impl Digests {
     /// comes with the placement of its table.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = (&'a StoredKey, Placement)>) {
         let digests = keys.filter_map(|(key, placement)| {
-            Some(self.leaves.get(&(placement, self.part_of(key)))?.permanent[leaf_of(key.token())])
+            let leaves = self.leaves.get(&(placement, self.part_of(key)))?;
+            Some(leaves.permanent.get(leaf_of(key.token())))
         });
         black_box(digests.fold(0, |all, digest| all ^ digest));
     }
@@ -314,8 +316,8 @@ impl Digests {
     pub fn leaves(&self, placement: Placement, range: Range<usize>, floor: HybridTime) -> Vec<u64> {
         let mut effective = vec![0; range.len()];
         for (_, part) in self.leaves.iter().filter(|((of, _), _)| *of == placement) {
-            let permanent = &part.permanent[range.clone()];
-            effective.iter_mut().zip(permanent).for_each(|(all, one)| *all ^= one);
+            let permanent = part.permanent.held(range.clone());
+            permanent.for_each(|(leaf, digest)| effective[leaf - range.start] ^= digest);
             for (leaf, buckets) in part.buckets_in(range.clone()) {
                 let above = &buckets[buckets.partition_point(|bucket| bucket.end <= floor)..];
                 above.iter().for_each(|bucket| effective[leaf - range.start] ^= bucket.digest);

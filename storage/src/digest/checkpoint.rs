@@ -5,7 +5,9 @@ use quoit_ring::{HybridTime, Placement, TableId, VnodeCount};
 
 use super::leaves::{Bucket, Leaves};
 use super::separate::Separate;
-use super::{BUCKET_BYTES, Digests, GRID_BITS_MAX, GRID_BITS_MIN, TableFigures, on_grid};
+use super::{
+    BUCKET_BYTES, Digests, GRID_BITS_MAX, GRID_BITS_MIN, LEAVES, TableFigures, index_of, on_grid,
+};
 use crate::file_list::FamilyId;
 
 /// Size of a leaf in a checkpoint: its index and its digest.
@@ -62,13 +64,13 @@ impl Digests {
         let parts: Vec<_> = self.leaves.iter().filter(|((_, of), _)| *of == id).collect();
         out.put_u16_le(u16::try_from(parts.len()).expect("at most 256 placements"));
         for ((placement, _), leaves) in parts {
-            let held = held_leaves(&leaves.permanent);
+            let held = Vec::from_iter(leaves.permanent.held(0..LEAVES));
             out.reserve(held.len() * LEAF_BYTES + leaves.bucket_count() * BUCKET_BYTES);
             out.put_u8(placement.to_byte());
             out.put_u32_le(u32::try_from(held.len()).expect("there are 2^16 leaves"));
-            for (index, leaf) in held {
-                out.put_u16_le(index);
-                out.put_u64_le(leaf);
+            for (leaf, digest) in held {
+                out.put_u16_le(index_of(leaf));
+                out.put_u64_le(digest);
             }
             out.put_u32_le(u32::try_from(leaves.buckets.len()).expect("there are 2^16 leaves"));
             for (index, buckets) in &leaves.buckets {
@@ -140,7 +142,7 @@ impl Digests {
         }
         for _ in 0..count {
             let index = usize::from(input.get_u16_le());
-            leaves.permanent[index] = input.get_u64_le();
+            *leaves.permanent.get_mut(index) = input.get_u64_le();
         }
         for _ in 0..input.try_get_u32_le().ok()? {
             let index = input.try_get_u16_le().ok()?;
@@ -183,13 +185,4 @@ fn take_figures(input: &mut &[u8]) -> Option<Vec<(u32, TableFigures)>> {
         Some((number, TableFigures { live: live?, tombstones: tombstones?, bytes: bytes? }))
     };
     (0..input.try_get_u32_le().ok()?).map(|_| take(input)).collect()
-}
-
-/// The leaves that are not zero, with their indices.
-fn held_leaves(leaves: &[u64]) -> Vec<(u16, u64)> {
-    const EMPTY: [u64; 64] = [0; 64];
-    let blocks = (0..=u16::MAX).step_by(EMPTY.len()).zip(leaves.chunks(EMPTY.len()));
-    let used = blocks.filter(|(_, block)| **block != EMPTY);
-    let numbered = used.flat_map(|(first, block)| (first..=u16::MAX).zip(block.iter().copied()));
-    numbered.filter(|(_, leaf)| *leaf != 0).collect()
 }

@@ -5,13 +5,14 @@ use std::ops::Range;
 
 use quoit_ring::HybridTime;
 
-use super::{BucketDelta, LEAVES, index_of, on_grid};
+use super::sparse::SparseDigests;
+use super::{BucketDelta, index_of, on_grid};
 
 /// The leaves of one placement: those of a separate table, or those that the other tables share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leaves {
     /// For each leaf the XOR of the pairs that garbage collection never removes.
-    pub(super) permanent: Vec<u64>,
+    pub(super) permanent: SparseDigests,
     /// The buckets by leaf, ascending by their ends. Leaves without buckets have no entry.
     pub(super) buckets: BTreeMap<u16, Vec<Bucket>>,
 }
@@ -26,7 +27,7 @@ pub(super) struct Bucket {
 
 impl Leaves {
     pub(super) fn new() -> Self {
-        Self { permanent: vec![0; LEAVES], buckets: BTreeMap::new() }
+        Self { permanent: SparseDigests::new(), buckets: BTreeMap::new() }
     }
 
     /// Changes a bucket. Returns the change of the number of buckets.
@@ -69,7 +70,9 @@ impl Leaves {
 
     /// Adds a range of other leaves to these. Returns the change of the number of buckets.
     pub(super) fn add(&mut self, other: &Self, range: Range<usize>, grid_bits: u32) -> isize {
-        range.clone().for_each(|leaf| self.permanent[leaf] ^= other.permanent[leaf]);
+        for (leaf, digest) in other.permanent.held(range.clone()) {
+            *self.permanent.get_mut(leaf) ^= digest;
+        }
         let mut more = 0;
         for (leaf, buckets) in other.buckets_in(range) {
             for &Bucket { end, digest, pairs } in buckets {
@@ -82,7 +85,7 @@ impl Leaves {
 
     /// Empties a range of leaves. Returns the number of buckets that it had.
     pub(super) fn clear(&mut self, range: Range<usize>) -> usize {
-        self.permanent[range.clone()].fill(0);
+        self.permanent.clear(range.clone());
         let held: Vec<u16> = self.buckets_in(range).map(|(leaf, _)| index_of(leaf)).collect();
         held.iter().filter_map(|leaf| self.buckets.remove(leaf)).map(|it| it.len()).sum()
     }
