@@ -145,7 +145,9 @@ impl Reader {
         while at < self.length {
             let chunk = self.some_bytes(at, 1)?;
             let size = chunk.len() as u64;
-            if let Some(last) = chunk.iter().rposition(|&byte| byte != 0) {
+            if !is_zero(chunk)
+                && let Some(last) = chunk.iter().rposition(|&byte| byte != 0)
+            {
                 end = Some(at + last as u64 + 1);
             }
             at += size;
@@ -158,7 +160,7 @@ impl Reader {
         let mut at = from;
         while at < self.length {
             let chunk = self.some_bytes(at, 1)?;
-            if chunk.iter().any(|&byte| byte != 0) {
+            if !is_zero(chunk) {
                 return Ok(false);
             }
             at += chunk.len() as u64;
@@ -173,11 +175,17 @@ impl Reader {
         while at < to && at < self.length {
             let end = (at / SECTOR_BYTES + 1) * SECTOR_BYTES;
             let end = end.min(self.length);
-            if self.bytes(at, end - at)?.iter().all(|&byte| byte == 0) {
+            if is_zero(self.bytes(at, end - at)?) {
                 return Ok(true);
             }
             at = end;
         }
         Ok(false)
     }
+}
+
+/// Compares whole pieces, because a start reads the unused megabytes of a segment.
+fn is_zero(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
+    bytes.chunks(PIECE_BYTES).all(|piece| ZEROS.starts_with(piece))
 }
