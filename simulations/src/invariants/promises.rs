@@ -10,8 +10,9 @@
 //! - A coordinator sends no state at or before a time that it has promised for settling. Not judged with several
 //!   datacenters: there a state is sent again after its round if a relay has failed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quoit_core::peer::PeerMessage;
 use quoit_ring::{Epoch, HybridTime};
 use quoit_simulated_cluster::At;
@@ -46,6 +47,8 @@ struct Open {
 #[derive(Default)]
 struct Node {
     open: BTreeMap<StoredKey, Open>,
+    /// The keys of the promises that no commit has followed. The batch of a promise may already have changed its key.
+    unchecked: Vec<StoredKey>,
     /// The latest version of the record under which the node has served a step of another node.
     served: ByShard<Epoch>,
     /// The same for the disk that the node has lost last.
@@ -124,21 +127,32 @@ impl Promises {
         self.verdict.expect(ballot.time < lease, || {
             format!("n{} promises {ballot:?}, but a restart would find the lease {lease}", node + 1)
         });
-        self.nodes.entry(node).or_default().open.insert(key, Open { ballot, held });
+        let node = self.nodes.entry(node).or_default();
+        node.unchecked.push(key.clone());
+        node.open.insert(key, Open { ballot, held });
     }
 
-    /// Checks the keys with open promises after a commit. `held` is the ballot of a key's present state.
-    pub(crate) fn on_committed(&mut self, at: At, held: impl Fn(&StoredKey) -> Option<Dot>) {
-        self.nodes.entry(at.node).or_default().open.retain(|key, open| {
-            if !at.shard.has_token(key.token()) {
-                return true;
-            }
-            let (now, promised) = (held(key), open.ballot);
-            self.verdict.expect(now <= open.held || now >= Some(promised), || {
+    /// Checks the open promises after a commit, if they are new or if their keys are among those that have `changed` in the tables.
+    /// `held` is the ballot of a key's present state.
+    pub(crate) fn on_committed(
+        &mut self,
+        at: At,
+        changed: BTreeSet<Bytes>,
+        held: impl Fn(&StoredKey) -> Option<Dot>,
+    ) {
+        let Node { open, unchecked, .. } = self.nodes.entry(at.node).or_default();
+        let is_own = |key: &StoredKey| at.shard.has_token(key.token());
+        let changed = changed.into_iter().filter_map(|key| StoredKey::from_bytes(key).ok());
+        for key in unchecked.extract_if(.., |key| is_own(key)).chain(changed.filter(is_own)) {
+            let Some(&Open { ballot: promised, held: before }) = open.get(&key) else { continue };
+            let now = held(&key);
+            self.verdict.expect(now <= before || now >= Some(promised), || {
                 format!("{at} has promised {promised:?} for {key:?}, and stores {now:?}")
             });
-            now < Some(promised)
-        });
+            if now >= Some(promised) {
+                open.remove(&key);
+            }
+        }
     }
 
     /// Releases a replica from its promises for keys, because it has to copy their states from the others.

@@ -129,12 +129,13 @@ impl World {
         let node = at.node;
         let (worker, promises) = (&cluster.shard(at).worker, &mut self.checks.promises);
         let held = |key: &StoredKey| set_of(&worker.reader.read(key))?.ballot();
+        let changed = cluster.machines[node].stores[at.shard.index()].tables.take_changed();
         let is_distrusted = batch.iter().any(|it| matches!(it.subject, Subject::Distrust));
         if is_distrusted || self.histories[node].is_damaged {
             return promises.on_distrusted(at);
         }
         // A promise of this batch may follow a state of this batch, so only earlier promises count here.
-        promises.on_committed(at, held);
+        promises.on_committed(at, changed, held);
         for Stored { answer, subject, .. } in batch {
             if let (StorageAnswer::Promised(Ok(promised)), Subject::Promise(key, ballot)) =
                 (answer, subject)

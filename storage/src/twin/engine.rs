@@ -65,6 +65,8 @@ struct State {
     published: Sequence,
     active: Arc<Layer>,
     active_bytes: u64,
+    /// See [`TwinTables::take_changed`].
+    changed: BTreeSet<Bytes>,
     sealed: VecDeque<Sealed>,
     flush_failures_left: u32,
     flushes_singly: bool,
@@ -143,6 +145,11 @@ impl TwinTables {
         let state = lock(&self.state);
         let damaged = state.stored.iter().filter(|(_, entry)| **entry == Entry::Damaged);
         damaged.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The keys that inserts have written or removed since the last call.
+    pub fn take_changed(&self) -> BTreeSet<Bytes> {
+        std::mem::take(&mut lock(&self.state).changed)
     }
 
     /// The number of scans that have met damage.
@@ -324,6 +331,7 @@ impl Engine for TwinEngine {
             let value_bytes = change.value.as_ref().map_or(0, Bytes::len);
             state.active_bytes += (change.key.len() + value_bytes) as u64 + ENTRY_OVERHEAD_BYTES;
             let entry = change.value.map_or(Entry::Removed, Entry::Value);
+            state.changed.insert(change.key.clone());
             active.insert(change.key, entry);
         }
         state.published = sequence;
