@@ -74,7 +74,9 @@ impl fmt::Display for Pairs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::plan::Switch;
     use crate::plan::{Fault, PlannedFault, PlannedTable, Profile, draw};
+    use crate::workloads::indexes::INDEXES;
 
     fn planned(profile: Profile) -> Pairs {
         let mut pairs = Pairs::default();
@@ -122,8 +124,15 @@ mod tests {
             let count = |feature: Feature| {
                 feature.acts(schedule).iter().filter(|it| it.meets(&at_first)).count()
             };
+            let has_index = |is_local: bool| {
+                let mut initial = schedule.extras.tracking.iter().flat_map(|it| &it.initial);
+                initial.any(|(_, switch)| match switch {
+                    Switch::CreateIndex(it) => INDEXES[*it as usize].is_local() == is_local,
+                    _ => false,
+                })
+            };
             [Items, Expiry, Feeds, Transactions, Quotas].into_iter().all(|it| count(it) > 0)
-                && count(Indexes) >= 2
+                && [true, false].into_iter().all(has_index)
         };
         assert!((0..200).map(|seed| draw(seed, Profile::Wide)).filter(is_whole).count() >= 20);
     }

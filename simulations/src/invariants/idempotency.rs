@@ -144,6 +144,13 @@ mod tests {
     }
 
     #[test]
+    fn a_commit_may_be_seen_after_the_next_call_of_its_id() {
+        let mut history = IdHistory { calls: vec![call(&[DoneEarlier], 0), call(&[Mismatch], 0)] };
+        history.committing().commits.push((dot(1), 30));
+        assert_eq!(history.find_fault(true), None);
+    }
+
+    #[test]
     fn a_second_commit_and_untrue_answers_are_found() {
         assert!(fails([call(&[Done], 2)]) && fails([call(&[Done], 1), call(&[], 1)]));
         assert!(fails([CallHistory { is_refused: true, ..call(&[Refused], 1) }]));
