@@ -145,10 +145,14 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     change_all(&client);
     up.run(&args(&["restore"], &folders));
     let counter = (b"counter".to_vec(), Vec::new());
-    let mut restored = held(&client, "names");
-    let counted = String::from_utf8(restored.remove(&counter).expect("there")[0].0.clone());
-    let counted: u64 = counted.expect("text").parse().expect("a number");
-    assert!((before..=after).contains(&counted), "{before} <= {counted} <= {after}");
+    // Each node has made its part at another count. So the restored count depends on which parts are intact.
+    let without_counter = |mut restored: Held| {
+        let counted = String::from_utf8(restored.remove(&counter).expect("there")[0].0.clone());
+        let counted: u64 = counted.expect("text").parse().expect("a number");
+        assert!((before..=after).contains(&counted), "{before} <= {counted} <= {after}");
+        restored
+    };
+    let mut restored = without_counter(held(&client, "names"));
     names.remove(&counter);
     let new = restored.remove(&(b"after".to_vec(), Vec::new()));
     assert_eq!(new, Some(vec![(b"new".to_vec(), None)]));
@@ -175,7 +179,8 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     fs::write(&flipped, bytes).expect("written");
     up.fails(&args(&["restore"], &folders[..2]), 2, flipped.to_str().expect("text"));
     let mended = up.json(&args(&["restore", "--table", "names", "--into", "mended"], &folders));
-    assert!(mended["damaged_files"] == 1 && held(&client, "mended") == held(&client, "names"));
+    assert_eq!(mended["damaged_files"], 1, "{mended}");
+    assert!(without_counter(held(&client, "mended")) == names, "the other folders have all keys");
     fs::remove_file(&flipped).expect("removed");
     let exact = up.json(&["restore", "--exact", "--allow-missing", &folders[1]]);
     assert!(exact["keys_deleted"] == 0 && exact["tables_at_risk"][0] == "names", "{exact}");
@@ -192,8 +197,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     let smaller = cluster().nodes(2).start();
     smaller.run(&args(&["restore"], &others));
     let elsewhere = smaller.client();
-    let mut restored = held(&elsewhere, "names");
-    restored.remove(&counter);
+    let restored = without_counter(held(&elsewhere, "names"));
     assert!(restored == names, "the keys are as they were, elsewhere");
     assert_eq!(held(&elsewhere, "carts"), carts);
     smaller.stop();
