@@ -343,6 +343,8 @@ impl Computed {
         waiting: &WaitingRequest,
         basis: &Basis<'_>,
     ) -> Result<Outcome, ValueMissing> {
+        // An earlier request of this round may have written a value that had expired already.
+        self.expire(basis);
         match task {
             RegisterTask::Write(value) => Ok(self.write(value, waiting, basis)),
             RegisterTask::Change { condition, action } => {

@@ -160,8 +160,6 @@ impl Computed {
             if self.is_outbox_full() {
                 return Err(Box::new(Outcome::of(Verdict::OutboxFull)));
             }
-            // An earlier request of this round may have written a value that had expired already.
-            self.expire(basis);
         }
         self.note(
             if value.is_some() { EventCause::Put } else { EventCause::Delete },
@@ -218,7 +216,6 @@ impl Computed {
     fn refresh(&mut self, basis: &Basis<'_>) {
         // Also for an absent key: the new ballot must replace every state that was written without an event.
         self.is_due = true;
-        self.expire(basis);
         let intent = self.extension.as_mut().and_then(|extension| extension.intent.as_mut());
         if let Some(write) = intent.and_then(|intent| intent.write.as_mut()) {
             write.rows =

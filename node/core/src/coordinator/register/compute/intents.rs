@@ -36,8 +36,6 @@ impl Computed {
         waiting: &WaitingRequest,
         basis: &Basis<'_>,
     ) -> Result<Outcome, ValueMissing> {
-        // An earlier request of this round may have written a value that had expired already.
-        self.expire(basis);
         let mut result = StepResult::default();
         if self.intent().is_none() {
             let mut trial = self.clone();

@@ -154,6 +154,20 @@ fn a_round_that_finds_an_expired_value_deletes_it() {
     }
 }
 
+/// Otherwise a slower clock, or the end of the table's expiry attribute, would bring the value back.
+#[test]
+fn a_request_that_finds_a_write_of_its_own_round_expired_deletes_it() {
+    let expired = NewValue { expiry: ValueExpiry::AfterMs(0), ..new_value("b") };
+    let checks = [Condition::Absent, Condition::Present].map(|it| change(it, Action::Keep));
+    for finder in checks.into_iter().chain([RegisterTask::Read]) {
+        let write = waiting(18, Some(name(1)), RegisterTask::Write(expired.clone()));
+        let requests = [write, waiting(19, None, finder)];
+        let (outcomes, next) = compute(Some(&state("a")), None, &requests).expect("known");
+        assert_eq!(outcomes[1].value, None);
+        assert_eq!(text_of(&next.set), None);
+    }
+}
+
 #[test]
 fn a_write_whose_value_a_prepare_has_found_expired_is_not_recalled_as_a_deletion() {
     let expired = NewValue { expiry: ValueExpiry::AfterMs(0), ..new_value("b") };
