@@ -42,6 +42,8 @@ use crate::pages::invalid;
 use crate::{Client, ReadError, Table};
 
 /// A handle for an active index, with the settings of its table's handle. Cheap to clone.
+///
+/// If the index is built anew with the same definition, queries and scans go on once the new one is active.
 #[derive(Debug, Clone)]
 pub struct Index {
     table: Table,
@@ -173,6 +175,16 @@ impl Index {
     /// [`Table::export_part`].
     pub fn scan_part(&self, part: u32, parts: u32) -> IndexPages {
         IndexPages::scan(self.clone(), part, parts)
+    }
+
+    /// The id of the active index that has replaced this one, with the same definition.
+    fn successor(&self) -> Option<TableId> {
+        let record = self.table.driver.record();
+        let index = record.table_by_id(self.table.definition.id)?.index(&self.definition.name)?;
+        let is_successor = index.id != self.id
+            && index.phase == Phase::Active
+            && index.definition == *self.definition;
+        is_successor.then_some(index.id)
     }
 
     fn check(&self, partition: &FieldValue, range: &SortRange) -> Result<(), ReadError> {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::index::{self, EntryContent, QueryIndex};
-use quoit_protocol::{Head, Item, Key, Scan};
+use quoit_protocol::{FailureCode, Head, Item, Key, Scan};
 use quoit_ring::VnodeIndex;
 use quoit_session::{Request, Trail};
 
 use super::{Index, IndexRow};
-use crate::ReadError;
 use crate::pages::{Export, PAGE_ITEMS, PAGE_ITEMS_MAX, invalid, page_with_lag};
+use crate::{Client, ReadError};
 
 /// A page of an index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -168,7 +168,12 @@ impl IndexPages {
 
     /// Returns the next page, which may be empty; `None` at the end or at the limit. No row is lost if the future is dropped.
     pub async fn next(&mut self) -> Result<Option<IndexPage>, ReadError> {
-        let Some(index::IndexPage { page, lag_ms }) = self.next_entries().await? else {
+        self.follow_rebuild();
+        let mut entries = self.next_entries().await;
+        if entries.is_err() && self.follow_rebuild() {
+            entries = self.next_entries().await;
+        }
+        let Some(index::IndexPage { page, lag_ms }) = entries? else {
             return Ok(None);
         };
         let rows = page.items.into_iter().filter_map(|item| self.row_of(item).transpose());
@@ -200,8 +205,30 @@ impl IndexPages {
         Ok(all)
     }
 
+    /// Continues in the index that has taken the place of this one, if the client knows of one. Returns whether it does. Equal
+    /// definitions give equal entries, so the position holds there too.
+    fn follow_rebuild(&mut self) -> bool {
+        let Some(id) = self.index.successor() else { return false };
+        self.index.id = id;
+        if let Source::Scan { export, .. } = &mut self.source {
+            *export = None;
+        }
+        true
+    }
+
     /// The next page as a node has sent it.
     pub(super) async fn next_entries(&mut self) -> Result<Option<index::IndexPage>, ReadError> {
+        let entries = self.ask().await;
+        // This refusal is all that tells a client that the index was dropped, and perhaps built anew.
+        if matches!(entries, Err(ReadError::Refused { code: FailureCode::Invalid, .. }))
+            && !matches!(self.source, Source::Invalid(_))
+        {
+            let _ = Client::of_table(&self.index.table).refresh_record().await;
+        }
+        entries
+    }
+
+    async fn ask(&mut self) -> Result<Option<index::IndexPage>, ReadError> {
         let (table, reads_table) = (&self.index.table, self.reads_table());
         let limit = u32::try_from(self.left).unwrap_or(u32::MAX).min(self.page_items);
         match &mut self.source {

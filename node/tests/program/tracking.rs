@@ -7,6 +7,7 @@ use std::path::Path;
 
 use quoit_cli::Definitions;
 use quoit_client::feed::{Scope, Start};
+use quoit_client::index::SortRange;
 use quoit_client::tracking::{
     FeedOptions, IndexDefinition, IndexField, IndexKind, LaneCount, TrackingChange,
 };
@@ -27,6 +28,7 @@ fn feeds_and_indexes_are_shown_and_are_kept_by_restores_and_exports() {
     check_status_and_audit(&up);
     check_restore(&up);
     check_export(&up, up.scratch());
+    check_that_clients_follow_a_rebuilt_index(&up);
     up.stop();
 }
 
@@ -104,6 +106,31 @@ fn check_events(up: &Up, table: &str) {
         }
     };
     client.wait(async { tokio::time::timeout(LIMIT, read).await }).expect("no event is missing");
+}
+
+/// Each of the two clients has last heard of the old index.
+fn check_that_clients_follow_a_rebuilt_index(up: &Up) {
+    let clients = [up.client(), up.client()];
+    let [queried, scanned] = clients.each_ref().map(|client| {
+        let orders = client.table("orders").expect("it is there");
+        orders.index("by-user").expect("it is active").inner().clone()
+    });
+    let query = || clients[0].wait(queried.query("user 1", SortRange::All).collect());
+    let of_user = query().expect("the node is up");
+    let all = clients[1].wait(scanned.scan().collect()).expect("the node is up");
+    let mut scan = scanned.scan().page_items(2);
+    let first = clients[1].wait(scan.next()).expect("the node is up").expect("a page").rows;
+
+    track(up, "orders", TrackingChange::DropIndex("by-user".to_owned()));
+    track(up, "orders", by_user());
+    wait_for_index(up, "orders");
+    assert!(!of_user.is_empty());
+    assert_eq!(query(), Ok(of_user));
+    let rest = clients[1].wait(scan.collect()).expect("the scan goes on");
+    assert_eq!([first, rest].concat(), all);
+
+    track(up, "orders", TrackingChange::DropIndex("by-user".to_owned()));
+    assert!(query().is_err_and(|error| error.to_string().contains("it was dropped")));
 }
 
 fn check_status_and_audit(up: &Up) {
