@@ -152,6 +152,27 @@ fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
     assert_eq!(world.record(node(1)).members.len(), 3);
 }
 
+/// No move takes the seats of the removed member, so `quoit cancel` could bring back states that the new replicas have not seen.
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn registers_leave_a_datacenter_with_a_removed_member_only_after_an_operator_has_agreed() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, table) = world(1, &["west"; 3], policy);
+        let keys = write_keys(&mut world, 1, table, 20, Level::Quorum);
+        world.wipe(node(3));
+        let going = vec![Staged::Leave(node(1)), Staged::Leave(node(2)), Staged::Remove(node(3))];
+        begin_joining(&mut world, 1, &[(4, "east"), (5, "east"), (6, "east")], going);
+        world.run_ms(20_000);
+        let waits = [4, 5, 6].map(|id| world.core(node(id)).plan_waits()).concat().concat();
+        assert_eq!(waits.contains("accept-loss"), policy == ConflictPolicy::Register, "{waits}");
+        if policy == ConflictPolicy::Register {
+            accept_losses(&mut world, &[4, 5, 6]);
+        }
+        finish(&mut world, 4, |_| {});
+        check_keys(&mut world, [4, 5, 6], table, &keys, Level::Quorum);
+    }
+}
+
 /// After the loss of half of the members, in both datacenters, new ones take their places.
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
