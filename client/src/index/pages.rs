@@ -219,10 +219,8 @@ impl IndexPages {
     /// The next page as a node has sent it.
     pub(super) async fn next_entries(&mut self) -> Result<Option<index::IndexPage>, ReadError> {
         let entries = self.ask().await;
-        // This refusal is all that tells a client that the index was dropped, and perhaps built anew.
-        if matches!(entries, Err(ReadError::Refused { code: FailureCode::Invalid, .. }))
-            && !matches!(self.source, Source::Invalid(_))
-        {
+        // Only a refusal tells a client that the index was dropped, or that a query is meant for another definition of it.
+        if matches!(entries, Err(ReadError::Refused { code: FailureCode::Invalid, .. })) {
             let _ = Client::of_table(&self.index.table).refresh_record().await;
         }
         entries

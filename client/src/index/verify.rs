@@ -18,7 +18,7 @@ use quoit_session::Trail;
 
 use self::suspects::{Place, Suspects};
 use super::{Index, NoEntry};
-use crate::{ReadError, Value};
+use crate::{Client, ReadError, Value};
 
 const BUCKETS: usize = 1 << 16;
 /// Default for [`Verifier::margin`].
@@ -140,7 +140,10 @@ impl Verifier {
 
     /// Compares the index with its table, in bounded memory. If they are equal and nothing is written, each is read once.
     pub async fn run(&self, report: impl FnMut(VerifyEvent)) -> Result<Verification, VerifyError> {
-        let (index, suspects) = (&self.index, Suspects::new(&self.index, self.margin));
+        Client::of_table(&self.index.table).refresh_record().await?;
+        let id = self.index.successor().unwrap_or(self.index.id);
+        let index = &Index { id, ..self.index.clone() };
+        let suspects = Suspects::new(index, self.margin);
         let mut comparison =
             Comparison { index, suspects, result: Verification::default(), read: 0, report };
         let mut sums = Sums { hasher: RandomState::new(), buckets: vec![0; BUCKETS] };

@@ -108,10 +108,10 @@ fn check_events(up: &Up, table: &str) {
     client.wait(async { tokio::time::timeout(LIMIT, read).await }).expect("no event is missing");
 }
 
-/// Each of the two clients has last heard of the old index.
+/// Each client has last heard of the old index.
 fn check_that_clients_follow_a_rebuilt_index(up: &Up) {
-    let clients = [up.client(), up.client()];
-    let [queried, scanned] = clients.each_ref().map(|client| {
+    let clients = [up.client(), up.client(), up.client()];
+    let [queried, scanned, verified] = clients.each_ref().map(|client| {
         let orders = client.table("orders").expect("it is there");
         orders.index("by-user").expect("it is active").inner().clone()
     });
@@ -128,9 +128,21 @@ fn check_that_clients_follow_a_rebuilt_index(up: &Up) {
     assert_eq!(query(), Ok(of_user));
     let rest = clients[1].wait(scan.collect()).expect("the scan goes on");
     assert_eq!([first, rest].concat(), all);
+    clients[2].wait(verified.verifier().run(drop)).expect("the new index is compared");
 
     track(up, "orders", TrackingChange::DropIndex("by-user".to_owned()));
     assert!(query().is_err_and(|error| error.to_string().contains("it was dropped")));
+
+    // Another definition needs a new handle. The first one may still have the old definition, which refuses the range.
+    let user = IndexField::Pointer("/user".to_owned());
+    let sorted = IndexDefinition::new("by-user", IndexKind::Global(user.clone()), Some(user));
+    track(up, "orders", TrackingChange::CreateIndex(sorted));
+    wait_for_index(up, "orders");
+    let query_range = async || {
+        let index = scanned.table().index("by-user").await.expect("it is active");
+        index.query("user 1", SortRange::Prefix("user".into())).collect().await
+    };
+    assert!((0..2).any(|_| clients[1].wait(query_range()).is_ok()));
 }
 
 fn check_status_and_audit(up: &Up) {
