@@ -144,7 +144,8 @@ async fn a_line_of_a_batch_whose_condition_is_false_shows_what_the_key_holds() {
 #[tokio::test]
 async fn a_repetition_that_fails_is_unknown_unless_a_node_has_searched_the_key() {
     const KEY: &str = "/v1/tables/repetitions/keys/door";
-    let nodes = shared_cluster();
+    // The tables of other tests would restart a round. That round then finds its own refusal, and reports an unknown outcome.
+    let nodes = cluster().start();
     nodes.table("repetitions", r#"{"policy": "register"}"#).await;
     let written = nodes.ask("PUT", KEY, &[("if-none-match", "*")], b"text").await;
     assert_eq!(written.status, 201);
