@@ -142,10 +142,13 @@ impl Tracking {
         self.feed().map(|feed| feed.phase).into_iter().chain(indexes)
     }
 
-    /// Whether a feed or an index needs the events of the writes in this epoch.
+    /// Whether a feed or a global index needs the events of the writes in this epoch.
     pub fn wants_events(&self, epoch: Epoch) -> bool {
         self.feed().is_some_and(|feed| feed.applies_to(epoch))
-            || self.indexes.iter().any(|index| index.applies_to(epoch))
+            || self
+                .indexes
+                .iter()
+                .any(|index| !index.definition.is_local() && index.applies_to(epoch))
     }
 }
 

@@ -156,6 +156,7 @@ pub(crate) struct Checks {
     pub(crate) jobs: Verdict,
     pub(crate) rules: Verdict,
     pub(crate) limits: Verdict,
+    pub(crate) outages: Verdict,
     pub(crate) volumes: volumes::VolumeChecks,
 }
 
@@ -169,7 +170,7 @@ impl Checks {
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 65] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 66] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -264,6 +265,7 @@ impl Checks {
             (65, "after the faults, each background job finishes", &self.jobs),
             (66, "a rule that has ended deletes nothing", &self.rules),
             (67, "what is within the limits is stored and indexed", &self.limits),
+            (68, "keys with a majority are served while others have none", &self.outages),
         ]
     }
 

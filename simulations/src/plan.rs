@@ -128,6 +128,8 @@ pub struct Extras {
     pub pauses_jobs: bool,
     /// Whether a program goes to the limits of items, indexes and transactions, in a table of its own.
     pub has_limits: bool,
+    /// Whether the run ends with a long outage, in tables of its own.
+    pub has_outage: bool,
 }
 
 /// Time in which a job examines all keys of a table, in milliseconds.
@@ -136,7 +138,7 @@ pub(crate) const PASS_MS: u64 = 8_000;
 impl Extras {
     /// Whether any table has a feed or an index.
     pub(crate) fn has_tracked_tables(&self) -> bool {
-        self.tracking.is_some() || self.has_limits
+        self.tracking.is_some() || self.has_limits || self.has_outage
     }
 }
 

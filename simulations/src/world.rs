@@ -62,6 +62,7 @@ mod moments;
 mod moves;
 mod objects;
 mod operator;
+mod outage;
 mod parts;
 mod processes;
 mod programs;

@@ -8,7 +8,7 @@
 //! Virtual nodes and digest leaves are contiguous ranges of keys, and so are the items of a partition key, ascending
 //! by sort key.
 //!
-//! Rows of local indexes and due lists have keys of their own (see `derived`).
+//! Rows of local indexes and due lists have keys of their own (see `derived`), and so have receipts and fences (see `calls`).
 //!
 //! Data for other nodes comes last: writes that this node keeps for a primary, and hints. The hints of a node ascend
 //! by time.
@@ -19,6 +19,7 @@
 //! a hint for a write that is kept: u64 2^64 - 1 | u32 2^32 - 1 | u16 17 | u64 target | u64 hybrid time | stored key
 //! ```
 
+mod calls;
 mod derived;
 
 use std::ops::Range;
@@ -26,6 +27,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, TableId, Token, VnodeCount, VnodeIndex};
 
+pub(crate) use self::calls::CallEntry;
 pub use self::derived::{due_lists, due_prefix, rows_prefix};
 use crate::version::{Actor, Dot};
 
@@ -116,7 +118,8 @@ impl StoredKey {
         }
         let key = Self::of(bytes);
         if key.is_for_others() {
-            let is_right = key.hinted().is_some() || key.stand_in().is_some();
+            let is_right =
+                key.hinted().is_some() || key.stand_in().is_some() || key.is_about_calls();
             return if is_right { Ok(key) } else { Err(KeyError) };
         }
         if key.is_derived() {
@@ -159,7 +162,7 @@ impl StoredKey {
         Self::of(bytes.freeze())
     }
 
-    /// Whether this is the stored key of data for another node: a hint, or a write that is kept for a primary.
+    /// Whether this is the stored key of data for another node: a hint, a write that is kept for a primary, or an entry about calls.
     pub fn is_for_others(&self) -> bool {
         self.table().0 == FOR_OTHERS
     }
@@ -214,6 +217,10 @@ impl StoredKey {
     /// The bytes.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        self.bytes
     }
 
     /// The token of the partition key.
@@ -347,6 +354,11 @@ pub fn vnode_range(vnodes: VnodeCount, vnode: VnodeIndex) -> (Bytes, Option<Byte
 pub fn vnode_contents(vnodes: VnodeCount, vnode: VnodeIndex) -> Range<Bytes> {
     let (from, to) = vnode_range(vnodes, vnode);
     from..to.unwrap_or_else(|| due_lists().start)
+}
+
+/// The end of a scan of keys. Without one, it would go on through millions of receipts and hints.
+pub(crate) fn end_of_keys(to: Option<&[u8]>) -> Option<&[u8]> {
+    to.or(Some(&[u8::MAX; 12]))
 }
 
 /// The range of a digest leaf's keys: the beginning, and the end (excluded; `None` for the last leaf).

@@ -12,6 +12,7 @@
 //! | a start | `open`, then `replay` for the log, and `runs` for power failures |
 //! | a full disk | `room`, then `log_space` |
 //! | `register` tables | `registers`, then `promises` |
+//! | receipts and fences of calls | `calls` |
 //! | damaged and lost data | `vnodes`, then `loss` |
 //! | repair between replicas | `compare` (anti-entropy), `hints`, `scrub` |
 //! | garbage collection | `collect`; `shedding` for the bytes of expired values |
@@ -34,6 +35,7 @@
 //! ([`MutationOutcome::Lacks`]). If a value is damaged, reads with out-of-line values fail until the key is rebuilt.
 
 mod access;
+mod calls;
 mod checkpoint;
 mod cleanup;
 mod collect;
@@ -95,6 +97,7 @@ use crate::log::SpareKeeper;
 use checkpoint::Checkpoint;
 use trust::Published;
 
+pub use calls::{CALL_SECONDS, CallFence, Receipts};
 pub use checkpoint::CHECKPOINT_FILE;
 pub use cleanup::{Cleaned, CleanupPosition, Unwanted};
 pub use collect::Collectible;

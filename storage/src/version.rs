@@ -473,12 +473,14 @@ impl SiblingSet {
     }
 }
 
+mod calls;
 mod extension;
 mod floor;
 mod intent;
 mod register;
 mod trace;
 
+pub use calls::Receipt;
 pub use extension::{EventCause, EventId, Extension, IndexRow, OldValue, OutboxEvent, Stamp};
 pub use floor::may_be_floor;
 pub use intent::{DecisionKey, IntendedWrite, Intent, Try};

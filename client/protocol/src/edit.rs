@@ -6,6 +6,7 @@
 //! fixed limits.
 
 use bytes::Bytes;
+use quoit_items::Condition;
 use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ use crate::{Head, Key, Sibling, WriteId};
 
 /// The oldest client protocol with schemas and edits.
 pub const EDITS_SINCE: u16 = 7;
+/// The oldest protocol, of clients and of peers, with [`EditKey::attempt`].
+pub const ATTEMPTS_SINCE: u16 = 8;
 
 /// Edits one item. Answered by [`Edited`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,9 +32,12 @@ pub struct EditKey {
     pub id: ChangeId,
     /// As [`ChangeKey::is_repeated`](crate::change::ChangeKey::is_repeated).
     pub is_repeated: bool,
-    /// Whether a repeated [plain](ItemEdit::is_plain) edit is made if the key's list of changes is too short to tell
-    /// whether it was made before.
+    /// Whether a repeated edit is made if nothing tells whether it was made before. Before protocol 8, that holds only for
+    /// [plain](ItemEdit::is_plain) edits.
     pub may_be_made_again: bool,
+    /// Set if the edit is a call, which has receipts and fences. Each sending of the call has a greater number than those before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u64>,
 }
 
 /// An edit without its key and its id.
@@ -84,8 +90,8 @@ pub struct ChosenId {
     pub id: ChangeId,
     /// Whether an earlier operation, of any client, may have made the edit.
     pub is_repeated: bool,
-    /// As [`EditKey::may_be_made_again`].
-    pub may_be_made_again: bool,
+    /// For a call: the [`EditKey::attempt`] of the first sending.
+    pub attempt: Option<u64>,
 }
 
 impl EditKey {
@@ -93,9 +99,26 @@ impl EditKey {
     /// one.
     pub fn new(table: TableId, key: Key, edit: ItemEdit, chosen: Option<ChosenId>) -> Box<Self> {
         let id = ChangeId { write: WriteId::BLANK, begun: HybridTime::ZERO };
-        let blank = ChosenId { id, is_repeated: false, may_be_made_again: false };
-        let ChosenId { id, is_repeated, may_be_made_again } = chosen.unwrap_or(blank);
-        Box::new(Self { head: Head::of(table), key, edit, id, is_repeated, may_be_made_again })
+        let blank = ChosenId { id, is_repeated: false, attempt: None };
+        let ChosenId { id, is_repeated, attempt } = chosen.unwrap_or(blank);
+        let may_be_made_again = is_repeated && attempt.is_some();
+        Box::new(Self {
+            head: Head::of(table),
+            key,
+            edit,
+            id,
+            is_repeated,
+            may_be_made_again,
+            attempt,
+        })
+    }
+
+    /// Makes a call an ordinary edit, for nodes that have no fences. Only the key's list of changes can stop a late first attempt
+    /// there. A condition that always holds makes a plain one search this list.
+    pub fn do_without_fences(&mut self) {
+        if self.attempt.take().is_some() && !self.is_repeated && self.edit.is_plain() {
+            self.edit.condition = Condition::And(Vec::new()).encode().ok().map(Bytes::from);
+        }
     }
 
     /// The id that the caller of [`EditKey::new`] has chosen, if any.

@@ -1,22 +1,17 @@
-//! The retry rule: makes an edit once although its caller repeats it, here or at other nodes.
+//! What a gateway remembers of calls, so that most repetitions need neither receipts nor fences.
 //!
-//! A **call** is one edit as a program sees it. AWS's SDKs send it in several **attempts**, with one id and with numbers
-//! from 1 on. They do not say when the call began, but a coordinator can search a key's list of changes only from such
-//! a time on ([`ChangeId::begun`]). So a node remembers the calls that it has served, and chooses this time for each attempt.
+//! A **call** is one edit as a program sees it. AWS's SDKs send it in several **attempts**, with one id and with numbers from 1 on.
 //!
-//! | what the node knows | step |
+//! | what the gateway knows | step |
 //! |---|---|
 //! | an attempt has a final answer | returns that answer |
 //! | an attempt is running | waits for its outcome, and decides again |
-//! | it has not seen all earlier attempts | repeats the edit, as begun [`LOOK_BACK_MS`] ago or earlier |
+//! | it has not seen all earlier attempts | repeats the edit, as begun at any time |
 //! | an attempt has an unknown outcome | repeats the edit, as begun with that attempt |
 //! | no attempt can have made the edit | sends a first edit, which begins now |
 //!
-//! The refusal of a first edit is not final if the node has missed an attempt. Keys list only the refusals of repeated edits,
-//! so another node may have made the call since.
-//!
-//! Invariant: the beginning of each edit is earlier than all attempts that may have made it, unless an attempt at another
-//! node was more than [`LOOK_BACK_MS`] ago. To forget a call is safe, because its attempts then count as not seen.
+//! A refusal is not final if the gateway has missed an attempt, which may have made the call since. To forget a call is safe, because
+//! its attempts then count as not seen.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,8 +20,6 @@ use quoit_protocol::change::ChangeId;
 use quoit_protocol::edit::ChosenId;
 use quoit_ring::{HybridTime, WallTime};
 
-/// How long ago an attempt at another node is assumed to have been at most. Keys list their changes for a minute.
-pub const LOOK_BACK_MS: u64 = 55_000;
 /// How long a call is remembered.
 const CALL_MS_MAX: u64 = 120_000;
 /// Maximum memory of all calls with their answers. The oldest calls are forgotten first.
@@ -89,8 +82,9 @@ struct Call<A> {
     /// A time before all attempts that may have made the edit; `None` if there is no such attempt.
     begun: Option<HybridTime>,
     answer: Option<A>,
-    /// Whether the answer holds for attempts at other nodes too.
-    is_final: bool,
+    is_done: bool,
+    /// Number of edits that were sent from here.
+    edits: u16,
     size_bytes: usize,
 }
 
@@ -114,16 +108,16 @@ impl<A: Clone> CallTable<A> {
         if call.is_running {
             return CallStep::Wait;
         }
-        call.is_running = true;
+        (call.is_running, call.edits) = (true, call.edits.saturating_add(1));
         if call.has_gap() {
-            call.may_have_begun(HybridTime::at(WallTime(now.0.saturating_sub(LOOK_BACK_MS))));
+            call.may_have_begun(HybridTime::ZERO);
         }
         let write = WriteId(attempt.call.0, attempt.call.1);
         CallStep::Send(ChosenId {
             id: ChangeId { write, begun: call.begun.unwrap_or(HybridTime::at(now)) },
             is_repeated: call.begun.is_some(),
-            // Any plain write cuts a key's list of changes. So the repetition of a plain write would often fail for ever.
-            may_be_made_again: call.begun.is_some(),
+            // The session counts its own sendings in the lowest bits.
+            attempt: Some(u64::from(attempt.number) << 32 | u64::from(call.edits) << 16),
         })
     }
 
@@ -133,7 +127,7 @@ impl<A: Clone> CallTable<A> {
         call.is_running = false;
         match end {
             CallEnd::Answered { answer, is_done, size_bytes } => {
-                (call.answer, call.is_final) = (Some(answer), is_done || call.begun.is_some());
+                (call.answer, call.is_done) = (Some(answer), is_done);
                 call.size_bytes += size_bytes;
                 self.size_bytes += size_bytes;
             }
@@ -159,12 +153,13 @@ impl<A: Clone> CallTable<A> {
                 is_running: false,
                 begun: None,
                 answer: None,
-                is_final: false,
+                is_done: false,
+                edits: 0,
                 size_bytes: CALL_BYTES,
             }
         });
         call.seen |= 1 << (attempt.number.clamp(1, u64::BITS) - 1);
-        if call.has_gap() && !call.is_final && call.answer.take().is_some() {
+        if call.has_gap() && !call.is_done && call.answer.take().is_some() {
             self.size_bytes -= std::mem::replace(&mut call.size_bytes, CALL_BYTES) - CALL_BYTES;
         }
         call
@@ -224,16 +219,16 @@ mod tests {
     }
 
     #[test]
-    fn the_refusal_of_a_first_edit_holds_only_until_an_attempt_is_missed() {
+    fn a_refusal_holds_only_until_an_attempt_is_missed() {
         let refusal = |answer| CallEnd::Answered { answer, is_done: false, size_bytes: 100 };
         let mut calls = CallTable::default();
         sent(&mut calls, 1, NOW);
         calls.end(attempt(1), refusal(5));
         assert_eq!(calls.begin(attempt(2), NOW), CallStep::Answer(5));
-        assert_eq!(sent(&mut calls, 4, NOW), (at(NOW.0 - LOOK_BACK_MS), true));
+        assert_eq!(sent(&mut calls, 4, NOW), (at(0), true));
         assert_eq!(calls.size_bytes, CALL_BYTES);
         calls.end(attempt(4), refusal(6));
-        assert_eq!(calls.begin(attempt(6), NOW), CallStep::Answer(6));
+        assert_eq!(sent(&mut calls, 6, NOW), (at(0), true));
     }
 
     #[test]
@@ -273,16 +268,16 @@ mod tests {
 
     #[test]
     fn attempts_at_other_nodes_may_have_made_the_edit() {
-        let looked_back = (at(NOW.0 - LOOK_BACK_MS), true);
+        let at_any_time = (at(0), true);
         for number in [2, 3, 64, u32::MAX] {
-            assert_eq!(sent(&mut CallTable::default(), number, NOW), looked_back);
+            assert_eq!(sent(&mut CallTable::default(), number, NOW), at_any_time);
         }
         // The first attempt is refused while the third one waits. It must not begin again as a first edit.
         let mut calls = CallTable::default();
         sent(&mut calls, 1, NOW);
         assert_eq!(calls.begin(attempt(3), NOW), CallStep::Wait);
         calls.end(attempt(1), CallEnd::NotDone);
-        assert_eq!(sent(&mut calls, 1, NOW), looked_back);
+        assert_eq!(sent(&mut calls, 1, NOW), at_any_time);
     }
 
     #[test]
@@ -292,7 +287,7 @@ mod tests {
             sent(&mut calls, 1, NOW);
             calls.end(attempt(1), CallEnd::Answered { answer: 5, is_done: true, size_bytes });
             let later = WallTime(NOW.0 + later_ms);
-            assert_eq!(sent(&mut calls, 2, later), (at(later.0 - LOOK_BACK_MS), true));
+            assert_eq!(sent(&mut calls, 2, later), (at(0), true));
             assert_eq!((calls.calls.len(), calls.size_bytes), (1, CALL_BYTES));
         }
     }

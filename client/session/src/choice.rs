@@ -1,7 +1,8 @@
 //! The choice of the node that a request is sent to: the least busy primary of its key, since any primary can
 //! coordinate (Dynamo, section 6.4). In `register` tables, each key has a preferred coordinator for its writes.
 
-use quoit_protocol::FailureCode;
+use quoit_protocol::edit::ATTEMPTS_SINCE;
+use quoit_protocol::{ClientRequest, FailureCode};
 use quoit_ring::{ClusterRecord, NodeId, Placement, Table};
 
 use crate::peer::Peer;
@@ -217,7 +218,10 @@ impl Session {
         if !self.is_within(pending, node, record) {
             return None;
         }
-        let is_avoided = now < peer.avoid_until || pending.suspects(now, node);
+        // A node of an earlier release fails a repeated call whenever the key's list of changes is short.
+        let is_too_old = peer.version < ATTEMPTS_SINCE
+            && matches!(&pending.operation.request.message, ClientRequest::EditKey(it) if it.may_be_made_again);
+        let is_avoided = now < peer.avoid_until || pending.suspects(now, node) || is_too_old;
         let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;

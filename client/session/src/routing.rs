@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quoit_protocol::change::{ChangeId, KeyAction};
-use quoit_protocol::edit::EditAction;
+use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction};
 use quoit_protocol::facts::{Blank, Target};
 use quoit_protocol::{ClientRequest, Head, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
@@ -228,7 +228,12 @@ impl Session {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         let time = pending.accepted_time.unwrap_or(self.time);
         let time = pending.change_id.map_or(time, |change| time.max(change.begun));
-        let message = message(now, pending, record, time);
+        let mut message = message(now, pending, record, time);
+        if let ClientRequest::EditKey(edit) = &mut message
+            && self.peers.nodes[&node].version < ATTEMPTS_SINCE
+        {
+            edit.do_without_fences();
+        }
         pending.open.push(request);
         pending.trail.attempts += 1;
         pending.phase = Phase::InFlight;
@@ -314,6 +319,11 @@ fn message(
         }
         request.id = pending.change_id.expect("prepare has chosen an id");
         request.is_repeated = pending.uncertain > 0;
+        if let Some(attempt) = &mut request.attempt {
+            *attempt = attempt.saturating_add(pending.trail.attempts.into());
+            // One uncertain sending stands for the caller's earlier attempts. With a further one, this attempt could count twice.
+            request.may_be_made_again &= pending.uncertain == 1;
+        }
     } else if let ClientRequest::Transact(transact) = &mut message {
         transact.begun = pending.change_id.map_or(time, |change| change.begun);
         transact.is_repeated = pending.uncertain > 0;

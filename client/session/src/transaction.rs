@@ -5,13 +5,14 @@
 
 use std::cmp::Reverse;
 
+use bytes::Bytes;
 use quoit_protocol::change::{ChangeId, KeyAction};
 use quoit_protocol::edit::{EditAction, ItemEdit};
 use quoit_protocol::transaction::{
     Step, StepVerdict, Transact, Transacted, TransactionId, TransactionVerdict, Work,
 };
-use quoit_protocol::{ClientRequest, FailureCode, value_checksum};
-use quoit_ring::{ClusterRecord, Table};
+use quoit_protocol::{ClientRequest, FailureCode, WriteId, value_checksum};
+use quoit_ring::{ClusterRecord, NodeId, Table};
 
 use crate::check::{AnswerFault, verify_siblings};
 use crate::random::Random;
@@ -41,8 +42,9 @@ pub(crate) fn complete(
     record: &ClusterRecord,
     random: &mut Random,
 ) -> Result<(), OperationError> {
-    if transact.id.is_empty() && !transact.is_named {
-        transact.id = Transact::drawn_id(random.write_id());
+    let drawn = (transact.id.is_empty() && !transact.is_named).then(|| random.write_id());
+    if let Some(drawn) = drawn {
+        transact.id = Transact::drawn_id(drawn);
     }
     transact.check().map_err(|unfit| OperationError::Refused {
         failure: own_refusal(FailureCode::Invalid, unfit.to_string()),
@@ -55,8 +57,28 @@ pub(crate) fn complete(
         let home = tables.min_by_key(|table| (Reverse(replicas_of(table)), table.id));
         transact.head.table = home.map_or(transact.head.table, |table| table.id);
     }
+    if let Some(id) = drawn.and_then(|drawn| id_beside_keys(drawn, transact, record)) {
+        transact.id = id;
+    }
     transact.steps.iter_mut().for_each(|step| set_checksum(step, record));
     Ok(())
+}
+
+/// The first id from `drawn` on whose decision has the same shard and replicas as a key of the call. Then the call needs no other disks
+/// than its keys do.
+fn id_beside_keys(drawn: WriteId, transact: &Transact, record: &ClusterRecord) -> Option<Bytes> {
+    let home = record.table_by_id(transact.head.table)?;
+    let replicas =
+        |key: &[u8]| record.primaries(record.vnodes.vnode_of(record.token(key)), home.placement());
+    let step = transact.steps.iter().find(|step| step.table == home.id)?;
+    let wanted: Vec<NodeId> = replicas(&step.key.partition).collect();
+    // At least one virtual node fits, so all these ids miss it less than once in a million calls.
+    let offsets = 0..16 * u64::from(record.vnodes.get());
+    let mut ids =
+        offsets.map(|offset| Transact::drawn_id(WriteId(drawn.0.wrapping_add(offset), drawn.1)));
+    let shard = |key: &[u8]| record.shard_count().shard_of(record.token(key));
+    let home_shard = shard(&step.key.partition);
+    ids.find(|id| shard(id) == home_shard && replicas(id).all(|node| wanted.contains(&node)))
 }
 
 /// Number of a table's replicas in all datacenters together.

@@ -15,10 +15,9 @@ use crate::runtime::Runtime;
 use crate::table::edit::{AnsweredEdit, FailedEdit};
 use crate::{Edit, EditError, Edited, Table, WriteError};
 
-/// How often an attempt begins its edit again because the key's list of changes is too short for it.
+/// How often an attempt begins its edit again because the key's list of changes is too short for it. That happens only
+/// while members of an earlier release run.
 const BEGINNINGS_MAX: u32 = 16;
-/// Age of an attempt from which its SDK may have repeated it meanwhile. The date of a request has only whole seconds.
-const OLD_MS: u64 = 2_000;
 
 /// The calls that a server has made lately for its own clients. Cheap to clone; clones share the calls.
 ///
@@ -102,15 +101,6 @@ impl Calls {
     /// would have to assume that this one was made at another server. Returns whether another attempt may have made the edit.
     pub fn note_not_done(&self, attempt: CallAttempt, now: WallTime) -> bool {
         self.0.table().note_not_done(attempt, now)
-    }
-}
-
-impl Edit {
-    /// The edit of an attempt that was sent this long ago, for example before its server was paused. The client's clock may be
-    /// behind instead, which costs its plain writes a round trip.
-    #[doc(hidden)]
-    pub fn of_age(self, attempt: CallAttempt, age_ms: u64) -> Self {
-        if attempt.number == 1 && age_ms >= OLD_MS { self.delayed() } else { self }
     }
 }
 

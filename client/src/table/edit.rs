@@ -239,7 +239,7 @@ impl Table {
     /// # Errors
     /// See [`EditError`].
     pub async fn edit(&self, key: impl IntoKey, edit: &Edit) -> Result<Edited, EditError> {
-        let repeated = |id| ChosenId { id, is_repeated: true, may_be_made_again: false };
+        let repeated = |id| ChosenId { id, is_repeated: true, attempt: None };
         let sent = self.send_edit(key.into_key(), edit, self.take_repeated().map(repeated));
         sent.await.map_err(|failed| failed.error)?.into_result()
     }

@@ -159,12 +159,14 @@ impl TableSizes {
     }
 
     /// The size that counts for [`Quota::bytes_max`](crate::Quota::bytes_max): that of a table and its hidden tables, in all replicas.
+    /// The decisions of transactions do not count: they expire by themselves, and nobody can delete them.
     pub fn stored_bytes(&self, record: &ClusterRecord, table: &Table) -> Option<u64> {
         let stored = |id| {
             let replicas = record.replica_count(VnodeIndex(0), table.placement_of(id));
             Some(self.get(id)?.bytes.saturating_mul(replicas as u64))
         };
-        table.with_hidden_tables().try_fold(0_u64, |sum, id| Some(sum.saturating_add(stored(id)?)))
+        let mut counted = table.with_hidden_tables().filter(|id| Some(*id) != table.decisions);
+        counted.try_fold(0_u64, |sum, id| Some(sum.saturating_add(stored(id)?)))
     }
 
     /// Returns the size of a table's feed and global indexes; `None` as in [`TableSizes::get`], or if it has never had any.

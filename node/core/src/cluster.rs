@@ -7,11 +7,13 @@ pub mod continuity;
 pub(crate) mod datacenters;
 pub mod enrolment;
 pub mod liveness;
+mod outages;
 pub mod quorum;
 pub mod record;
 pub(crate) mod wall_clocks;
 
 use bytes::Bytes;
+use quoit_protocol::edit::ATTEMPTS_SINCE;
 use quoit_protocol::{Failure, FailureCode, Limits};
 use quoit_ring::{
     ClusterRecord, HybridTime, NodeId, ShardId, Table, TableId, VnodeCount, VnodeIndex, WallTime,
@@ -156,6 +158,16 @@ impl Cluster {
     /// Whether the node is this one, or a connected peer that uses at least this version of the peer protocol.
     pub(crate) fn understands(&self, node: NodeId, version: u16) -> bool {
         node == self.own() || self.liveness.speaks(node, version)
+    }
+
+    /// Whether no member is known to run a release before this version of the peer protocol.
+    pub(crate) fn has_none_before(&self, version: u16) -> bool {
+        self.liveness.older_than(version).all(|node| !self.is_member(node))
+    }
+
+    /// Whether calls get receipts and fences. A coordinator of an earlier release would ignore both.
+    pub(crate) fn has_fences(&self) -> bool {
+        self.has_none_before(ATTEMPTS_SINCE)
     }
 
     /// Whether the node is this one, or a connected peer that gossip considers alive.

@@ -110,7 +110,9 @@ impl Membership {
         for ended in self.transfers.take_ended() {
             self.setbacks.on_ended(&ended, now);
             match ended.purpose {
-                Purpose::Fill | Purpose::Complete => self.learner.on_ended(&ended, now),
+                Purpose::Fill | Purpose::Complete | Purpose::Share => {
+                    self.learner.on_ended(&ended, now)
+                }
                 Purpose::GiveUp => self.leftovers.on_ended(&ended, now),
                 Purpose::Close => self.closings.on_ended(&ended, now),
             }

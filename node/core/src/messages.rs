@@ -3,6 +3,7 @@
 //!
 //! The messages of repair and of the cluster record are defined beside their protocols. [`peer`] lists all messages.
 
+pub(crate) mod calls;
 pub mod context;
 pub mod decision;
 pub mod decoding;

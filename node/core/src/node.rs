@@ -40,7 +40,7 @@ use std::collections::BTreeMap;
 use quoit_protocol::status::ExchangeStatus;
 use quoit_protocol::{AskRepair, Limits};
 use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
-use quoit_storage::store::{CountedHints, Distrust};
+use quoit_storage::store::{CallFence, CountedHints, Distrust};
 
 use crate::cluster::Cluster;
 use crate::cluster::continuity::{Continuity, ContinuityState};
@@ -88,6 +88,8 @@ pub struct Recovered {
     pub refills: RefillMeter,
     /// Number and size of the stored hints, by target.
     pub hints: CountedHints,
+    /// The fences of calls; `None` if the store has never kept any entries about calls.
+    pub fences: Option<Vec<CallFence>>,
 }
 
 /// The core of a node: a state machine that does no I/O. A node with several shards has one core for each
@@ -190,14 +192,13 @@ impl NodeCore {
         let has_started_late = recovered.lease > HybridTime::ZERO
             && HybridTime::at(now.wall) > recovered.lease.plus_ms(config.clock_offset_ms_max);
         let clocks = WallClocks::new(now.wall_ahead_ms(), has_started_late);
-        let vnodes = consensus.current().map_or(config.genesis.vnodes, |record| record.vnodes);
         let mut core = Self {
             observer: Observer {
                 refills: std::mem::take(&mut recovered.refills),
                 ..Observer::new(config.node)
             },
             siblings: Siblings::new(config.shard),
-            shard: Shard::new(&config, (recovered, vnodes), random, now.instant),
+            shard: Shard::new(&config, (recovered, consensus.current()), random, now.instant),
             cluster: Cluster::new(config, consensus, continuity, clocks, now.instant),
         };
         // The process may have ended between the decision to drop a table and the deletion of the table's data.
@@ -233,6 +234,7 @@ impl NodeCore {
                 self.shard.pending.silences.end(node);
                 self.shard.handoff.on_alive(node, now.instant);
                 self.send_ping(node, now, effects);
+                self.with_fences(now, effects, |fences, turn| fences.ask(node, turn));
             }
             Event::PeerDisconnected { node } => self.on_peer_lost(node, now, effects),
             Event::SeemsAlive { node } => self.on_gossip(node, true, now, effects),

@@ -9,6 +9,7 @@ pub(crate) mod large_sets;
 pub(crate) mod load;
 pub(crate) mod refills;
 pub(crate) mod slow_keys;
+pub(crate) mod stalls;
 pub(crate) mod trace;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use self::large_sets::LargeSets;
 use self::load::Load;
 use self::refills::RefillMeter;
 use self::slow_keys::SlowKeys;
+use self::stalls::Stalls;
 use self::trace::Traces;
 use crate::time::Instant;
 use crate::turn::disk_watch::DiskSpace;
@@ -35,6 +37,7 @@ pub(crate) struct Observer {
     pub(crate) large_sets: LargeSets,
     pub(crate) load: Load,
     pub(crate) refills: RefillMeter,
+    pub(crate) stalls: Stalls,
     pub(crate) traces: Traces,
     pub(crate) notices: Notices,
 }
@@ -63,6 +66,7 @@ impl Observer {
             large_sets: LargeSets::default(),
             load: Load::default(),
             refills: RefillMeter::default(),
+            stalls: Stalls::default(),
             traces: Traces::new(own),
             notices: Notices::default(),
         }

@@ -23,7 +23,8 @@ use crate::event::{Fence, StorageRequest};
 use crate::messages::peer::{
     EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerEmptyVnodes, PeerHead, PeerMerge,
     PeerMessage, PeerPage, PeerPageDescending, PeerPromise, PeerRead, PeerRows, ReadAnswer,
-    Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet, out_of_line_values,
+    Recalled, Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet,
+    out_of_line_values,
 };
 use crate::turn::Turn;
 
@@ -65,6 +66,8 @@ impl From<RelayedRequest> for ReplicaRequest {
 pub enum ReplicaAnswer {
     /// The answer to a read or a promise: the set, and the floor under which it was read.
     Read(Result<WireSet, Refusal>, HybridTime),
+    /// The promise for a round with calls.
+    Recalled(Box<Recalled>),
     /// The answer to a merge or an accepted state. `Ok` means that the replica has stored it, as durably as it is
     /// configured to.
     Merge(Result<(), Refusal>),
@@ -143,6 +146,7 @@ impl ReplicaAnswer {
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
             Self::Read(found, _) => found.as_ref().err(),
+            Self::Recalled(_) => None,
             Self::Merge(merged) => merged.as_ref().err(),
             Self::Page(page, _) => page.as_ref().err(),
             Self::Rows(rows) => rows.as_ref().err(),
@@ -154,7 +158,7 @@ impl ReplicaAnswer {
     #[must_use]
     pub fn refused_as(&self, refusal: Refusal) -> Self {
         match self {
-            Self::Read(..) => Self::Read(Err(refusal), HybridTime::ZERO),
+            Self::Read(..) | Self::Recalled(_) => Self::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) => Self::Merge(Err(refusal)),
             Self::Page(..) => Self::Page(Err(refusal), HybridTime::ZERO),
             Self::Rows(_) => Self::Rows(Err(refusal)),
@@ -167,6 +171,10 @@ impl ReplicaAnswer {
         let sent = |floor: HybridTime| (takes_floor && floor > HybridTime::ZERO).then_some(floor);
         match self {
             Self::Read(found, floor) => ReadAnswer { time, found, floor: sent(floor) }.into(),
+            Self::Recalled(mut recalled) => {
+                recalled.time = time;
+                recalled.into()
+            }
             Self::Merge(merged) => MergeAnswer { time, merged }.into(),
             Self::Page(page, floor) => PageAnswer { time, page, floor: sent(floor) }.into(),
             Self::Rows(rows) => RowsAnswer { time, rows }.into(),
@@ -249,6 +257,7 @@ pub fn admit(
             ballot: dot(promise.ballot),
             with_values: promise.with_values,
             learns,
+            calls: promise.calls.clone(),
         }),
         ReplicaRequest::Accept(accept) => {
             let mutation = Mutation {

@@ -16,6 +16,7 @@
 pub(crate) mod actors;
 pub(crate) mod briefly_reserved_keys;
 pub(crate) mod dots;
+pub(crate) mod fences;
 pub(crate) mod foreground;
 pub(crate) mod hedge_delay;
 pub(crate) mod intent_waits;
@@ -34,7 +35,7 @@ pub(crate) mod two_step_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{HybridClock, HybridTime, NodeId, Placement, VnodeCount, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridClock, HybridTime, NodeId, Placement, VnodeIndex};
 
 use self::dots::Dots;
 use self::hedge_delay::HedgeDelays;
@@ -135,10 +136,11 @@ impl Shard {
     /// A shard that continues from what the disk holds. `random` is the random sequence of requests.
     pub(crate) fn new(
         config: &CoreConfig,
-        (recovered, vnodes): (Recovered, VnodeCount),
+        (recovered, record): (Recovered, Option<&ClusterRecord>),
         mut random: Random,
         now: Instant,
     ) -> Self {
+        let vnodes = record.map_or(config.genesis.vnodes, |record| record.vnodes);
         let mut repair = Random::new(config.seed ^ REPAIR_SEED);
         let mut recovery = Recovery::default();
         let shard = config.shard;
@@ -165,7 +167,10 @@ impl Shard {
             due: DueJob::default(),
             synced_tables: Default::default(),
             state_tasks: StateTasks::default(),
-            register_keys: RegisterKeys::default(),
+            register_keys: RegisterKeys {
+                fences: fences::Fences::new(recovered.fences, record, repair.draw(), now),
+                ..RegisterKeys::default()
+            },
             hedge_delays: HedgeDelays::new(config),
             floors: RaisedFloors::default(),
             pacing: Pacing::new(config),

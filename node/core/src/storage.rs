@@ -13,14 +13,15 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, 
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange,
-    FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation, MutationOutcome, PageRow,
-    PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root, RootsCompared, Row,
-    ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
+    CallFence, Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch, FallbackWrite,
+    FlagChange, FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation, MutationOutcome,
+    PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root,
+    RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
 };
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
+use crate::messages::calls::{AskedCall, Recollection};
 use crate::messages::rows::{RowRange, WireIndexRow};
 use crate::messages::sweeps::KeyList;
 use crate::storage::listing::KeySearch;
@@ -126,6 +127,17 @@ pub enum StorageRequest {
         with_values: bool,
         /// Whether this node is the learner of a joint configuration. It returns what it holds before it has all data.
         learns: bool,
+        /// The calls of the round.
+        calls: Vec<AskedCall>,
+    },
+    /// Store entries about calls, and remove expired ones. Answered by [`StorageAnswer::CallsKept`].
+    KeepCalls {
+        /// The time since the start.
+        uptime_seconds: u64,
+        /// The fences that peers have reported.
+        fences: Vec<CallFence>,
+        /// The virtual nodes whose receipts so far prove nothing; `None` stands for all.
+        gaps: BTreeSet<Option<VnodeIndex>>,
     },
     /// Accept a state of a key in a `register` table, if its ballot is not lower than what this replica has promised.
     /// Answered by [`StorageAnswer::Applied`]. `MutationOutcome::Merged` means that exactly this state is durable here,
@@ -414,7 +426,12 @@ pub enum StorageAnswer {
     },
     /// The state of a key for which this replica has made a promise, or the reason why it has made none. With
     /// `MutationOutcome::Incomplete`, it does not know the whole state.
-    Promised(Result<Box<Promised>, MutationOutcome>),
+    Promised(Result<Box<Promised>, MutationOutcome>, Option<Box<Recollection>>),
+    /// The entries about calls were kept.
+    CallsKept {
+        /// Whether further entries may have expired.
+        has_more: bool,
+    },
     /// The mutation was merged, but its batch was not committed, for the reason given. Whether the mutation is there
     /// after a restart is unknown.
     NotCommitted(String),
@@ -521,6 +538,7 @@ impl StorageRequest {
             | Self::Due(_)
             | Self::FlagTables(_)
             | Self::SyncTables(_)
+            | Self::KeepCalls { .. }
             | Self::ChangeFlag { .. }
             | Self::Save { .. } => None,
         }

@@ -14,13 +14,15 @@ use quoit_client::{
 use quoit_gateway::{Gateway, Need, Requester, signed_at};
 use quoit_items::Path;
 
-use crate::error::{Error, refuse_if};
+use crate::error::{Error, Kind, refuse_if};
 use crate::model::has_name_pattern;
 use crate::table_name::TableName;
 use crate::tables::Deletions;
 
 /// Deadline for finding a table, and for each operation on items after that. SDKs wait longer by default.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a signature is valid, in milliseconds.
+const SIGNATURE_MS: u64 = 15 * 60_000;
 /// The region in ARNs if a request names none.
 const REGION_DEFAULT: &str = "us-east-1";
 
@@ -80,14 +82,23 @@ impl Context<'_> {
     ) -> Result<Edited, Error> {
         let edited = match attempt {
             Some(attempt) => {
-                let age_ms =
-                    signed_at(self.headers).map_or(0, |at| self.now().0.saturating_sub(at.0));
-                let edit = edit.of_age(attempt, age_ms);
+                self.check_age(attempt)?;
                 self.shared.calls.edit(&table.0, key, &edit, attempt, || self.now()).await
             }
             None => table.0.edit(key, &edit).await,
         };
         Ok(edited?)
+    }
+
+    /// Refuses a first attempt that may have outlived the fence of its repetition. Only signatures that nobody verifies get here with
+    /// such a date. SDKs repeat the call, so a test with a frozen clock still works.
+    fn check_age(&self, attempt: CallAttempt) -> Result<(), Error> {
+        let is_expired = |at: WallTime| self.now().0.saturating_sub(at.0) > SIGNATURE_MS;
+        if attempt.number == 1 && signed_at(self.headers).is_some_and(is_expired) {
+            let reason = "Signature expired: the request is over 15 minutes old. Send it again, and check the clock of the client";
+            return Err(Error::new(Kind::ServiceUnavailable, reason));
+        }
+        Ok(())
     }
 
     /// Begins a transaction. It can name only tables that this context has given out, and has the timeout and the trace of the first one.

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quoit_client::Key;
-use quoit_client::transaction::{KEYS_MAX, KeyResult};
+use quoit_client::transaction::{KEYS_MAX, KeyResult, TransactionError};
+use quoit_client::{ItemRules, Key};
 use quoit_items::{Item, KeyError};
 use serde::Serialize;
 
@@ -55,21 +55,29 @@ pub(crate) async fn write<'a>(
     token: &TokenRequest,
     (capacity, collection): (&CapacityRequest, &CollectionRequest),
 ) -> Result<Written<'a>, Error> {
-    let mut keys = Vec::with_capacity(writes.len());
-    for (write, table) in writes.iter().zip(tables.each()) {
-        write.check_paths(table)?;
-        keys.push(write.change.key(&table.rules()));
-    }
+    let name = token.name(context);
+    let (keys, objection) = match checked_keys(writes, tables) {
+        Ok(keys) => (keys, None),
+        Err(error) if name.is_none() => return Err(error),
+        // The transaction may be done, from before an index was created. Otherwise the nodes refuse it for that index.
+        Err(error) => match keys_without_indexes(writes, tables) {
+            Some(keys) => (keys, Some(error)),
+            None => return Err(error),
+        },
+    };
     let mut transaction = context.transaction().await?;
-    for ((write, table), key) in writes.iter().zip(tables.each()).zip(all_valid(keys)?) {
+    for ((write, table), key) in writes.iter().zip(tables.each()).zip(keys) {
         let edit = write.with_condition(write.change.edit_in_transaction(capacity));
         transaction = transaction.edit(&table.0, key, &edit);
     }
-    if let Some(name) = token.name(context) {
+    if let Some(name) = name {
         transaction = transaction.idempotency_id(context.requester.idempotency_id(name.as_bytes()));
     }
-    let committed = transaction.run().await.map_err(|error| {
-        Error::from(error).with_reasons(|position, error| writes[position].failure(error))
+    let committed = transaction.run().await.map_err(|error| match (error, objection) {
+        (TransactionError::Refused(_), Some(objection)) => objection,
+        (error, _) => {
+            Error::from(error).with_reasons(|position, error| writes[position].failure(error))
+        }
     })?;
 
     let mut costs = tables.costs();
@@ -140,6 +148,21 @@ impl TokenRequest {
             context.attempt.map(|attempt| format!("call {} {}", attempt.call.0, attempt.call.1))
         })
     }
+}
+
+fn checked_keys(writes: &[Write], tables: &TableSet) -> Result<Vec<Key>, Error> {
+    let mut keys = Vec::with_capacity(writes.len());
+    for (write, table) in writes.iter().zip(tables.each()) {
+        write.check_paths(table)?;
+        keys.push(write.change.key(&table.rules()));
+    }
+    all_valid(keys)
+}
+
+/// The keys of all writes, if these would fit tables without indexes.
+fn keys_without_indexes(writes: &[Write], tables: &TableSet) -> Option<Vec<Key>> {
+    let pairs = writes.iter().zip(tables.each());
+    pairs.map(|(write, table)| write.change.key(&ItemRules::of(table.schema())).ok()).collect()
 }
 
 fn add_read(cost: &mut Cost, size_bytes: usize) {

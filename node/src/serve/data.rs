@@ -318,6 +318,7 @@ fn open_shard(
         distrusted: opened.reader.distrusted(),
         lost_power,
         hints: opened.reader.count_hints(),
+        fences: opened.writer.fences(),
         refills,
         scrub: ScrubState::read(scrub.as_deref()),
     };

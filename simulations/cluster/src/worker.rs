@@ -114,6 +114,7 @@ impl Worker {
             distrusted: opened.reader.distrusted(),
             lost_power,
             hints: opened.reader.count_hints(),
+            fences: opened.writer.fences(),
             refills,
             scrub: ScrubState::read(scrub.as_deref()),
         };

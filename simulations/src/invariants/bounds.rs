@@ -38,7 +38,9 @@ impl Bounds {
     pub(crate) fn on_turn(&mut self, operations: usize, schedule: &Schedule) {
         let of_clients = schedule.rarities.operations_max as usize;
         let (has_calls, has_jobs) = (
-            schedule.extras.transactions.is_some() || schedule.extras.has_limits,
+            schedule.extras.transactions.is_some()
+                || schedule.extras.has_limits
+                || schedule.extras.has_outage,
             schedule.extras.has_tracked_tables(),
         );
         let steps = if schedule.extras.has_limits {
@@ -47,7 +49,8 @@ impl Bounds {
             STEPS_MAX as usize
         };
         let bound = match self.before_request {
-            _ if !has_calls && !has_jobs => of_clients,
+            // One export may always go on: with its span, its page, and the read of a key.
+            _ if !has_calls && !has_jobs => of_clients.max(3),
             Some(before) if before >= of_clients => before,
             _ if has_calls => (2 + schedule.machines.len() * TRIES_MAX * (1 + steps)) * of_clients,
             Some(_) | None => 2 * of_clients,

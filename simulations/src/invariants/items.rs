@@ -5,7 +5,7 @@
 //!
 //! The trail of an item names the change before each update ([`crate::workloads::items`]), and so do conditions and
 //! returned items. A change with two different predecessors was made twice. All else is a history for [`super::lines`].
-//! The only calls that may take effect again are those that [`super::retries`] excuses.
+//! The only calls that may take effect again are those that a node has counted as in doubt ([`super::retries`]).
 //!
 //! **31.** An item expires by one of its own attributes. While no pass is pending, that is the attribute of the schema.
 //! Limit: a write that was sent before the pass began, and whose outcome was unknown, may take effect after the pass.

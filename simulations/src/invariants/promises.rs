@@ -86,6 +86,7 @@ impl Promises {
         let (sender, at) = (self.nodes.entry(request.0.node).or_default(), request.0);
         let is_granted = match message {
             PeerMessage::ReadAnswer(answer) => answer.found.is_ok(),
+            PeerMessage::Recalled(_) => true,
             PeerMessage::MergeAnswer(answer) => answer.merged.is_ok(),
             PeerMessage::Promised(answer) => answer.result.is_ok(),
             PeerMessage::AcceptKey(accept) if !self.has_relays => {

@@ -30,7 +30,7 @@ pub(super) use codes::make_room_for;
 pub(super) use members::{REPLICATION_MAX, draw_move_fault, plan_machines};
 
 use super::cluster::{draw_machine, draw_network, draw_rarities};
-use super::{BUCKET_ENDS_MS, Schedule, Table, narrow, stream};
+use super::{BUCKET_ENDS_MS, Rarities, Schedule, Table, narrow, stream};
 
 /// A special kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,11 +71,13 @@ pub enum Kind {
     Codes,
     /// Servers that pause and crash take volumes from each other, beside snapshots, clones and collections.
     Volumes,
+    /// Two of five or more nodes stay down. Nothing else fails.
+    Outages,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -93,6 +95,7 @@ impl Kind {
         Self::Objects,
         Self::Codes,
         Self::Volumes,
+        Self::Outages,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -148,11 +151,24 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         Kind::Feeds => feeds::plan_run(&mut schedule),
         Kind::Codes => codes::plan_run(&mut schedule, &mut random),
         Kind::Volumes => volumes::plan_run(&mut schedule),
+        Kind::Outages => {
+            schedule.grow_to(5, &mut random);
+            schedule.end_with_outage();
+        }
         Kind::Objects => objects::plan_run(&mut schedule),
         Kind::Transactions => transactions::plan_run(&mut schedule),
     }
     schedule.put_in_order();
     schedule
+}
+
+impl Schedule {
+    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues.
+    pub(super) fn end_with_outage(&mut self) {
+        let Rarities { operations_max, storage_requests_max, .. } = Rarities::default();
+        self.rarities = Rarities { operations_max, storage_requests_max, ..self.rarities };
+        self.extras.has_outage = true;
+    }
 }
 
 /// A strict table with N=3 and R=W=2.

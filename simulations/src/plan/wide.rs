@@ -166,6 +166,9 @@ fn draw_jobs(run: &mut Run) {
     extras.pauses_jobs = extras.has_jobs && has_faults;
     extras.has_limits = extras.items.is_some() && random.below(3) == 0;
     extras.limited = limited;
+    if has_faults && random.below(8) == 0 {
+        run.schedule.end_with_outage();
+    }
 }
 
 /// Draws the settings of the nodes.

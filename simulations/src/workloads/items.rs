@@ -203,11 +203,6 @@ impl Intent {
         matches!(self.call.effect, Effect::Add | Effect::Increase)
     }
 
-    /// Whether the edit does not depend on the item before it.
-    pub(crate) fn is_plain(&self) -> bool {
-        !self.is_update() && self.call.guard == Guard::Always && !self.call.returns_old
-    }
-
     /// The value that a put writes; `None` for other changes.
     pub(crate) fn value(&self) -> Option<Bytes> {
         let encoded = || item_after(self.key, &[self]).encode().expect("the item is valid").into();

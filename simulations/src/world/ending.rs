@@ -163,6 +163,9 @@ impl World {
         if self.schedule.bounds.judges_quiet_period && !self.checks.is_violated() {
             self.check_quiet_period(cluster);
         }
+        if self.schedule.extras.has_outage && !self.checks.is_violated() {
+            self.check_outage(cluster);
+        }
     }
 
     /// Whether a loss has struck a table whose keys have a single replica, so that nobody can replace them.

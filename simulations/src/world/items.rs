@@ -211,6 +211,20 @@ impl World {
         self.items.last_read.insert(key, held);
     }
 
+    /// Judges a line of a node's log, if it counts a call as in doubt.
+    pub(super) fn observe_doubt(&mut self, line: &str) {
+        let is_possible = self.items.retries.on_logged(line);
+        let is_disturbed = !self.tally.faults.is_empty() || self.newest_record().layout.is_some();
+        if let Some(is_possible) = is_possible {
+            *self.tally.calls.entry("in doubt").or_default() += 1;
+            self.checks
+                .items
+                .calls
+                .expect(is_possible, || format!("one attempt may count twice: {line}"));
+            self.checks.items.calls.expect(is_disturbed, || format!("without any fault, {line}"));
+        }
+    }
+
     /// Shows the checker of retries a state that a replica is asked to accept.
     pub(super) fn observe_item_state(
         &mut self,

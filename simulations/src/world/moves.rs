@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{choose_voters, dominant_datacenter};
-use quoit_ring::{ClusterRecord, ConfigurationNumber, ConflictPolicy, NodeId, Table, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
 use super::World;
@@ -61,9 +61,7 @@ impl World {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
             // Members that replace a whole datacenter cannot know that nobody has written at a local level there.
-            let may_wait = self.has_exposed_tables()
-                || self.has_lost_datacenter()
-                || opens_beside_dead_owner(self.newest_record());
+            let may_wait = self.has_exposed_tables() || self.has_lost_datacenter();
             if may_wait && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
                 accept_losses(cluster);
             }
@@ -166,19 +164,4 @@ impl World {
         }
         None
     }
-}
-
-/// Whether a new seat needs the data of all owners, and a dead one keeps its seat until its datacenter has left. An operator must give up
-/// what only this owner had. That exposes no table: the living owners have every acknowledged write.
-fn opens_beside_dead_owner(record: &ClusterRecord) -> bool {
-    let needs_all =
-        |table: &Table| table.options.policy == ConflictPolicy::Register || table.is_altered;
-    let keeps_seat = |node: NodeId, vnode: VnodeIndex| {
-        record.has_seat(node, vnode)
-            && !record.running_moves().any(|it| it.vnode == vnode && it.source == Some(node))
-    };
-    let dead = || record.layout.iter().flat_map(|layout| &layout.dead);
-    let mut openings = record.running_moves().filter(|it| it.source.is_none());
-    record.tables.iter().any(needs_all)
-        && openings.any(|it| dead().any(|node| keeps_seat(*node, it.vnode)))
 }

@@ -29,9 +29,6 @@ impl World {
         {
             self.register_reads.insert(request);
         }
-        if let ClientRequest::EditKey(edit) = message {
-            self.items.retries.on_arrived(edit.id.write, edit.id.begun);
-        }
         if let ClientRequest::Transact(call) = message {
             self.on_call_arrived(call);
         }

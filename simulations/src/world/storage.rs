@@ -137,7 +137,7 @@ impl World {
         // A promise of this batch may follow a state of this batch, so only earlier promises count here.
         promises.on_committed(at, changed, held);
         for Stored { answer, subject, .. } in batch {
-            if let (StorageAnswer::Promised(Ok(promised)), Subject::Promise(key, ballot)) =
+            if let (StorageAnswer::Promised(Ok(promised), _), Subject::Promise(key, ballot)) =
                 (answer, subject)
             {
                 let state = codec::decode(&promised.set).ok();

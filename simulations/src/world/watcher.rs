@@ -84,6 +84,7 @@ impl Watcher for World {
             Effect::Part { snapshot, step } => {
                 self.on_part_step(cluster, (snapshot.clone(), at.node), step)
             }
+            Effect::Note(text) => self.observe_doubt(text),
             Effect::Disconnect { node: peer, reason } => {
                 panic!("{at} rejects a message of {peer}: {reason}");
             }

@@ -11,7 +11,7 @@ use super::{Distrust, Writer};
 use crate::codec;
 use crate::digest::{leaf_of, leaves_of};
 use crate::engine::EngineError;
-use crate::layout::{StoredKey, leaf_range};
+use crate::layout::{StoredKey, end_of_keys, leaf_range};
 use crate::stored::Stored;
 
 /// Maximum number of entries that a step reads.
@@ -91,7 +91,7 @@ impl Writer {
         step: &mut Step,
     ) -> Result<(), EngineError> {
         let (mut left, mut failed) = (pairs, None);
-        self.engine.scan(&first, end.as_deref(), &mut |entry| {
+        self.engine.scan(&first, end_of_keys(end.as_deref()), &mut |entry| {
             let (key, sealed) = match entry {
                 Ok(entry) => entry,
                 Err(error) => {

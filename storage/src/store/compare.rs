@@ -13,7 +13,7 @@ use super::trust::Trust;
 use super::{Reader, Writer};
 use crate::codec;
 use crate::digest::{item_digest, mark_digest};
-use crate::layout::StoredKey;
+use crate::layout::{StoredKey, end_of_keys};
 use crate::stored::Stored;
 use crate::trees::TreeHash;
 use crate::version::OutOfLineValue;
@@ -321,7 +321,7 @@ impl Reader {
     ) -> (Option<Bytes>, bool) {
         let (mut until, mut failed_after, mut entries) = (None, None, 0);
         let mut last = range.from.clone();
-        self.engine.scan(&range.from, range.to.as_deref(), &mut |entry| {
+        self.engine.scan(&range.from, end_of_keys(range.to.as_deref()), &mut |entry| {
             let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
                 failed_after = Some(last.clone());
                 return false;

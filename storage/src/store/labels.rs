@@ -14,7 +14,7 @@ use quoit_ring::{Placement, TableId};
 use super::Reader;
 use super::scan::after_damage;
 use crate::engine::EngineError;
-use crate::layout::StoredKey;
+use crate::layout::{StoredKey, end_of_keys};
 use crate::stored::Stored;
 
 /// Maximum number of entries that a step reads.
@@ -59,7 +59,7 @@ impl Reader {
     pub fn mislabelled(&self, search: &LabelSearch) -> Result<Mislabelled, EngineError> {
         let (mut found, mut failed, mut last) = (Mislabelled::default(), None, search.from.clone());
         let (mut entries, mut read_bytes, mut found_bytes) = (0, 0, 0);
-        self.engine.scan(&search.from, search.to.as_deref(), &mut |entry| {
+        self.engine.scan(&search.from, end_of_keys(search.to.as_deref()), &mut |entry| {
             let Ok((bytes, sealed)) = entry.map_err(|error| failed = Some(error)) else {
                 return false;
             };

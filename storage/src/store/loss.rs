@@ -22,7 +22,7 @@ use quoit_ring::{VnodeCount, VnodeIndex};
 use super::distrust::{Distrust, PlacementSet};
 use super::{Reader, Writer, lock};
 use crate::digest::leaf_of;
-use crate::layout::token_of;
+use crate::layout::{all_stand_ins_prefix, token_of};
 
 /// The first bytes of data that is kept for other nodes, which follows all keys (see [`crate::layout`]).
 const FOR_OTHERS: [u8; 12] = [u8::MAX; 12];
@@ -30,7 +30,7 @@ const FOR_OTHERS: [u8; 12] = [u8::MAX; 12];
 /// Whether other replicas can replace the data in these ranges of keys. Data that is kept for other nodes cannot be
 /// replaced: this node may have the only copy.
 pub fn is_held_by_others(lost: &[Range<Bytes>]) -> bool {
-    lost.iter().all(|range| range.end[..] <= FOR_OTHERS[..])
+    lost.iter().all(|range| range.end <= all_stand_ins_prefix())
 }
 
 /// The virtual nodes in which some ranges of stored keys lie.

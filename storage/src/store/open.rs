@@ -100,6 +100,7 @@ pub fn open(
         record_block: BytesMut::new(),
         heads,
         promises: Promises::recovered(checkpoint.lease, found.is_lease_lost),
+        calls: Default::default(),
         due_fronts: Fronts::default(),
         flagged_tables: BTreeMap::new(),
         synced_tables: Default::default(),
@@ -117,6 +118,7 @@ pub fn open(
         writer.mark_incomplete(key, placement)?;
     }
     writer.count_stand_ins();
+    writer.load_calls(!found.report.damage.is_empty());
     writer.commit()?;
     while !writer.continue_deriving()? {
         writer.commit()?;

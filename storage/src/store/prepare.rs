@@ -471,7 +471,10 @@ impl Writer {
         if is_marked != before.counts_mark {
             delta.permanent ^= digest::mark_digest(&key);
         }
-        let change = DigestChange { delta, over_damage: before.is_damaged, former: None };
+        // A state that is only copied to an incomplete replica is no vote for its ballot.
+        let is_vote = completes && (before.is_incomplete || before.set.ballot() != set.ballot());
+        let receipts = is_vote.then(|| self.put_receipts(&set, before.set.ballot())).flatten();
+        let change = DigestChange { delta, over_damage: before.is_damaged, former: None, receipts };
         let label = before.label.unwrap_or(placement);
         // A merge that does not complete the key keeps the old era. The key then becomes complete together with its
         // virtual node, once enough other replicas have been merged in.

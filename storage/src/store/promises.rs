@@ -84,6 +84,11 @@ impl Promises {
         self.found_lease
     }
 
+    /// No state that this replica has stored is later.
+    pub(super) fn greatest_stored(&self) -> HybridTime {
+        self.greatest_held.max(self.found_lease)
+    }
+
     /// The greatest ballot that this run has promised for a key, or may have promised, to all but this actor.
     pub(super) fn greatest(&self, key: &StoredKey, actor: Actor) -> Option<Dot> {
         self.of_key(key, actor).max(self.evicted)

@@ -302,8 +302,7 @@ impl Reader {
                     return false;
                 };
                 if key.table() != table {
-                    // Data for other nodes comes last in the tables, and may be large: stop there.
-                    return !key.is_for_others() || range.direction == Direction::Descending;
+                    return true;
                 }
                 let found = open(&key, &sealed, trust);
                 let row_bytes = match &found {

@@ -10,7 +10,8 @@
 //!                    | 4 bytes: placements that stay distrusted, ascending, then zeros
 //!   8, floor:        u32 virtual node | u64 floor | u32 zero
 //!   9, key's set:    u16 length | stored key | u8 placement | u32 CRC-32C of everything before
-//!                    | u8 flags (1: over damage, 2: gone, 4: relabelled) | only if relabelled: u8 former placement
+//!                    | u8 flags (1: over damage, 2: gone, 4: relabelled, 8: receipts) | only if relabelled: u8 former placement
+//!                    | only with receipts (see `calls`): u64 time of the ballot before, u64 running time
 //!                    | the change of the digests | envelope (see `stored`)
 //!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (see `lost_keys`)
 //!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | u64 zero
@@ -40,6 +41,7 @@ mod separate;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
+use super::calls::Receipting;
 use super::distrust::PlacementSet;
 use super::lost_keys::KeyRanges;
 use super::masks::Masking;
@@ -66,6 +68,8 @@ const KIND_MASKS: u8 = 13;
 const OVER_DAMAGE: u8 = 1;
 const GONE: u8 = 2;
 const RELABELLED: u8 = 4;
+const RECEIPTS: u8 = 8;
+const RECEIPTING_BYTES: usize = 16;
 const LEASE_BYTES: usize = 9;
 const ERA_BYTES: usize = 5;
 const TRUST_BYTES: usize = 13;
@@ -110,7 +114,7 @@ pub(super) enum Record {
     Masks(Vec<Masking>),
 }
 
-/// The change of the digests that a key's record makes.
+/// What a key's record changes beside the key: the digests, and the receipts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct DigestChange {
     pub(super) delta: Delta,
@@ -118,6 +122,7 @@ pub(super) struct DigestChange {
     pub(super) over_damage: bool,
     /// The former label of a key that is relabelled. Then `delta` adds all pairs of the key.
     pub(super) former: Option<Placement>,
+    pub(super) receipts: Option<Receipting>,
 }
 
 impl DigestChange {
@@ -131,11 +136,19 @@ impl DigestChange {
 
     /// Writes the flags and the change.
     fn put(&self, is_gone: bool, out: &mut BytesMut) {
-        let flags =
-            [(OVER_DAMAGE, self.over_damage), (GONE, is_gone), (RELABELLED, self.former.is_some())];
+        let flags = [
+            (OVER_DAMAGE, self.over_damage),
+            (GONE, is_gone),
+            (RELABELLED, self.former.is_some()),
+            (RECEIPTS, self.receipts.is_some()),
+        ];
         out.put_u8(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum());
         if let Some(former) = self.former {
             out.put_u8(former.to_byte());
+        }
+        if let Some(Receipting { held, second }) = self.receipts {
+            out.put_u64_le(held.0);
+            out.put_u64_le(second);
         }
         put_delta(&self.delta, out);
     }
@@ -177,8 +190,9 @@ impl KeyRecord {
         block: &mut BytesMut,
     ) -> Self {
         let key = key.bytes();
-        let former_bytes = usize::from(change.former.is_some());
-        let delta_bytes = DELTA_BYTES + former_bytes + change.delta.buckets.len() * BUCKET_BYTES;
+        let optional_bytes =
+            usize::from(change.former.is_some()) + change.receipts.map_or(0, |_| RECEIPTING_BYTES);
+        let delta_bytes = DELTA_BYTES + optional_bytes + change.delta.buckets.len() * BUCKET_BYTES;
         let envelope_at = 3 + key.len() + 1 + 4 + delta_bytes;
         let set_at = envelope_at + standing.envelope_bytes();
         let bytes = set_at + codec::encoded_bytes(set);
@@ -374,15 +388,23 @@ impl Record {
                 let (key, placement, length) = record_key(payload)?;
                 let mut input = payload.slice(length..);
                 let flags = input.try_get_u8().ok()?;
-                if flags & !(OVER_DAMAGE | GONE | RELABELLED) != 0 {
+                if flags & !(OVER_DAMAGE | GONE | RELABELLED | RECEIPTS) != 0 {
                     return None;
                 }
                 let former = match flags & RELABELLED {
                     0 => None,
                     _ => Some(Placement::new(input.try_get_u8().ok()?)),
                 };
+                let receipts = match flags & RECEIPTS {
+                    0 => None,
+                    _ => Some(Receipting {
+                        held: HybridTime(input.try_get_u64_le().ok()?),
+                        second: input.try_get_u64_le().ok()?,
+                    }),
+                };
                 let delta = take_delta(&mut input)?;
-                let change = DigestChange { delta, over_damage: flags & OVER_DAMAGE != 0, former };
+                let change =
+                    DigestChange { delta, over_damage: flags & OVER_DAMAGE != 0, former, receipts };
                 let sealed = (flags & GONE == 0).then_some(input);
                 Some(Self::Key { key, placement, change, sealed })
             }

@@ -220,11 +220,16 @@ impl<'a> Replay<'a> {
                 }
                 // A record has the key's whole set, so it repairs the damage of earlier records.
                 self.incomplete.remove(&key);
-                self.insert(&key, sealed, sequence);
+                let receipts = change.receipts.and_then(|receipting| {
+                    Some(receipting.entries(&Held::open(&key, sealed.as_ref()?)?.set).collect())
+                });
+                let mut changes: Vec<Change> = receipts.unwrap_or_default();
+                changes.push(Change { key: key.into_bytes(), value: sealed });
+                self.insert(changes, sequence);
             }
             Record::Value { at, bytes } => {
                 self.lost_values.remove(&at);
-                self.insert(&at, bytes, sequence);
+                self.insert(vec![Change { key: at.into_bytes(), value: bytes }], sequence);
             }
             Record::Era(era) => {
                 if sequence > self.checkpoint.sequence {
@@ -281,11 +286,11 @@ impl<'a> Replay<'a> {
         }
     }
 
-    /// Inserts an entry into the tables, unless their files have it already.
-    fn insert(&mut self, key: &StoredKey, value: Option<Bytes>, sequence: Sequence) {
+    /// Inserts the entries of a record into the tables, unless their files have them already.
+    fn insert(&mut self, changes: Vec<Change>, sequence: Sequence) {
         if sequence > self.tables_persisted
             && self.failed.is_none()
-            && let Err(error) = self.insert_into_tables(key, value, sequence)
+            && let Err(error) = self.insert_into_tables(changes, sequence)
         {
             self.failed = Some(error.into());
         }
@@ -293,12 +298,10 @@ impl<'a> Replay<'a> {
 
     fn insert_into_tables(
         &mut self,
-        key: &StoredKey,
-        value: Option<Bytes>,
+        changes: Vec<Change>,
         sequence: Sequence,
     ) -> Result<(), EngineError> {
-        let change = Change { key: key.bytes().clone(), value };
-        self.engine.insert(vec![change], sequence)?;
+        self.engine.insert(changes, sequence)?;
         if self.engine.memory_bytes() > self.memory_bytes_max
             && let Some(closed) = self.engine.rotate()
         {
@@ -369,6 +372,11 @@ impl<'a> Replay<'a> {
                 self.report
                     .damage
                     .push(format!("{damaged}: it was a hint, which is created again"));
+            }
+            DamagedRecord::Key { key, .. } if key.is_about_calls() => {
+                self.report.damage.push(format!(
+                    "{damaged}: it was about repeated calls, which the other replicas remember too"
+                ));
             }
             DamagedRecord::Key { key, .. } if key.is_for_others() => {
                 self.report

@@ -14,7 +14,7 @@ use super::{Reader, Unwanted, Writer, compare::Unknown, lock};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
 use crate::engine::Scope;
-use crate::layout::{StoredKey, leaf_range, token_of};
+use crate::layout::{StoredKey, end_of_keys, leaf_range, token_of};
 use crate::stored::Stored;
 use crate::version::Dot;
 
@@ -155,7 +155,8 @@ impl Writer {
             let next = first_readable_leaf(&*self.engine, Scope::All, leaf_of(token_of(last)) + 1);
             (next < LEAVES).then(|| leaf_range(next).0)
         };
-        let scanned = scan_range(&*self.engine, &self.digests, &from, to.as_deref(), &resume);
+        let scanned =
+            scan_range(&*self.engine, &self.digests, &from, end_of_keys(to.as_deref()), &resume);
         self.digests.replace_leaves(leaves.clone(), &scanned.digests);
         let placements: Vec<Placement> = self.digests.placements().collect();
         for leaf in leaves {

@@ -13,7 +13,7 @@ use super::held::Held;
 use super::prepare::NewState;
 use crate::digest::{LEAVES, leaf_of};
 use crate::engine::{Direction, Scope};
-use crate::layout::{StoredKey, leaf_range, token_of};
+use crate::layout::{StoredKey, end_of_keys, leaf_range, token_of};
 
 /// Maximum number of entries that a step reads.
 const ENTRIES_MAX: usize = 512;
@@ -115,7 +115,7 @@ impl Writer {
                 scope,
                 Direction::Ascending,
                 &first,
-                end.as_deref(),
+                end_of_keys(end.as_deref()),
                 &mut |entry| {
                     let Some((key, sealed)) = entry.ok().filter(|(key, _)| search.admits(key))
                     else {

@@ -8,7 +8,7 @@ use quoit_ring::TableId;
 
 use super::PageRange;
 use crate::engine::{Direction, Engine, Scope, Visit};
-use crate::layout::{after_prefix, foreign_prefix};
+use crate::layout::{after_prefix, end_of_keys, foreign_prefix};
 
 /// Number of entries of another table's partition after which a scan seeks past the rest. A seek begins anew in each
 /// file, so it costs as much as many steps.
@@ -41,7 +41,7 @@ fn scan_until_seek(
     visit: &mut Visit<'_>,
 ) -> Option<Bytes> {
     let (mut previous, mut steps, mut seek) = (None, 0, None);
-    engine.scan_in(Scope::Tables(&[table]), direction, from, to, &mut |entry| {
+    engine.scan_in(Scope::Tables(&[table]), direction, from, end_of_keys(to), &mut |entry| {
         let prefix = entry.as_ref().ok().and_then(|(key, _)| foreign_prefix(key, table));
         steps = if prefix == previous { steps + 1 } else { 1 };
         previous = prefix;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use bytes::{Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, Placement, TableId, VnodeIndex};
 
+use super::calls::CallMemory;
 use super::distrust::PlacementSet;
 use super::due::Fronts;
 use super::heads::Heads;
@@ -101,6 +102,7 @@ pub struct Writer {
     pub(super) record_block: BytesMut,
     pub(super) heads: Heads,
     pub(super) promises: Promises,
+    pub(super) calls: CallMemory,
     pub(super) due_fronts: Fronts,
     /// See [`Writer::flag_tables`].
     pub(super) flagged_tables: BTreeMap<TableId, HybridTime>,
@@ -129,10 +131,12 @@ pub struct Writer {
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) entries: Vec<BatchEntry>,
+    /// Changes of the tables that have no record of their own (see `calls`).
+    pub(super) unlogged: Vec<engine::Change>,
     lease: Option<HybridTime>,
     /// Records about whole virtual nodes. They come first in the batch. So if a crash cuts off its end, the log has no
     /// key of an era without the beginning of that era.
-    vnode_records: Vec<Bytes>,
+    pub(super) vnode_records: Vec<Bytes>,
     /// A step of a count. It describes the last commit, so it comes before the entries.
     pub(super) count: Option<Count>,
     /// The data that is masked after the batch (see `masks`).
@@ -224,7 +228,10 @@ impl Writer {
     pub fn trust_except(&mut self, vnode: VnodeIndex, except: PlacementSet) {
         let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
         if vnodes.trust(vnode, except) {
-            self.batch.vnode_records.push(trust_record(vnodes.era(), vnode, except));
+            let record = trust_record(vnodes.era(), vnode, except);
+            // Neither refills nor moves copy receipts.
+            self.note_gap(Some(vnode));
+            self.batch.vnode_records.push(record);
         }
     }
 
@@ -306,6 +313,7 @@ impl Writer {
                 // The sets with these dots may have gone to other replicas already, and this node now forgets them
                 // (invariant 2).
                 self.lose_actors(batch.actors);
+                self.calls.has_unsaved_gaps = true;
                 return Err(self.on_log_full(&error));
             }
             Err(error) => return Err(self.poison(&error)),
@@ -438,7 +446,7 @@ impl Writer {
     }
 
     /// Makes a batch visible that is in the log up to `last`: in the tables, the digests and the shared state.
-    pub(super) fn publish(&mut self, batch: Batch, last: Sequence) -> Result<(), CommitError> {
+    pub(super) fn publish(&mut self, mut batch: Batch, last: Sequence) -> Result<(), CommitError> {
         // Readers learn of a new era first: the batch may delete data of the virtual nodes that it distrusts.
         if let Some(vnodes) = batch.vnodes.as_ref().filter(|it| it.era() > self.vnodes.era()) {
             self.shared.vnodes.set(Arc::new(vnodes.clone()));
@@ -447,7 +455,9 @@ impl Writer {
             key: entry.key.bytes().clone(),
             value: entry.value.clone(),
         });
-        if let Err(error) = self.engine.insert(changes.collect(), last) {
+        if let Err(error) =
+            self.engine.insert(changes.chain(batch.unlogged.drain(..)).collect(), last)
+        {
             return Err(self.poison(&error));
         }
         #[cfg(test)]

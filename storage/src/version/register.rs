@@ -24,6 +24,7 @@
 use quoit_ring::HybridTime;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::calls::BORDER;
 use super::{Actor, Dot, SiblingSet, Version, VersionVector};
 
 /// Maximum number of entries in the list of a state. Nodes let up to 64 changes wait for a key, and the list must still go
@@ -34,7 +35,7 @@ const CHANGE_MS_MAX: u64 = 60_000;
 
 /// The name under which a state lists a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ChangeName(pub(crate) u64);
+pub struct ChangeName(pub u64);
 
 impl ChangeName {
     /// The name of the change with this id, which has 128 random bits.
@@ -83,6 +84,16 @@ impl SiblingSet {
     /// If the key is absent, this side must have the floor of the virtual node as its base: earlier changes may have
     /// been garbage-collected ([`SiblingSet::with_base`]).
     pub fn after(&self, version: Version, names: &[ChangeName]) -> Self {
+        self.keeping_since(version.dot.time, version, names)
+    }
+
+    /// [`SiblingSet::after`]. The changes from the time `kept` on stay in the list, however many they are.
+    pub(super) fn keeping_since(
+        &self,
+        kept: HybridTime,
+        version: Version,
+        names: &[ChangeName],
+    ) -> Self {
         let dot = version.dot;
         let mut changes: Vec<(Actor, HybridTime)> = self.changes().collect();
         let before = self.ballot();
@@ -105,7 +116,7 @@ impl SiblingSet {
         // The base rises to the time of the last change that leaves the list. All changes of a ballot have the same
         // time, so they leave together.
         let last = surplus.max(outdated).checked_sub(1).map(|at| changes[at].1).unwrap_or_default();
-        let base = last.max(self.vector.base()).min(dot.time.previous());
+        let base = last.max(self.vector.base()).min(kept.previous());
         let mut vector = VersionVector::new(changes);
         vector.add(dot);
         vector.raise_base(base);
@@ -113,9 +124,13 @@ impl SiblingSet {
     }
 
     /// The changes that this state lists, with the times of their ballots.
-    fn changes(&self) -> impl Iterator<Item = (Actor, HybridTime)> {
+    pub(super) fn changes(&self) -> impl Iterator<Item = (Actor, HybridTime)> {
         let own = self.ballot().map(|dot| (dot.actor, dot.time));
-        self.vector.entries().iter().copied().filter(move |entry| Some(*entry) != own)
+        self.vector
+            .entries()
+            .iter()
+            .copied()
+            .filter(move |entry| Some(*entry) != own && entry.0 != BORDER)
     }
 
     /// The ballot under which the state was written; `None` if the key is absent.

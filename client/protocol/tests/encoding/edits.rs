@@ -15,7 +15,7 @@ fn samples() -> [(ClientRequest, &'static [u8]); 2] {
         returned: ReturnedItems { new: true, ..ReturnedItems::default() },
     };
     let id = ChangeId { write: WriteId(1, 2), begun: HybridTime(3) };
-    let chosen = ChosenId { id, is_repeated: true, may_be_made_again: false };
+    let chosen = ChosenId { id, is_repeated: true, attempt: None };
     let key = Key { partition: "k".into(), sort: Bytes::new() };
     let keys = SchemaKeys { partition: SchemaKey::new("id", SchemaKeyType::Number), sort: None };
     let schema = Box::new(TableSchema::new("t", keys));

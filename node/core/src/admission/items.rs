@@ -18,7 +18,7 @@ pub(super) fn edit_task(
     routed: &RoutedWrite,
     turn: &Turn<'_>,
 ) -> Result<RegisterTask, Failure> {
-    let EditKey { key, edit, is_repeated, may_be_made_again, .. } = request;
+    let EditKey { key, edit, is_repeated, may_be_made_again, attempt, .. } = request;
     let schema = routed.schema.as_deref().ok_or_else(has_no_schema)?;
     let table = turn.cluster.record()?.table_by_id(routed.stored_key.table());
     let rules = ItemRules::of(schema).with_indexes(table.map_or(&[], Table::indexes));
@@ -34,12 +34,13 @@ pub(super) fn edit_task(
             keys_text(schema)
         )));
     }
-    let is_repeated_plain = is_repeated && edit.is_plain();
+    // The fence of a call does the same.
+    let needs_window = is_repeated && edit.is_plain() && attempt.is_none();
     Ok(RegisterTask::Edit(Box::new(EditTask {
         edit,
         item_bytes: u32::try_from(item_bytes).expect("the size of an item is limited"),
-        blind_window: is_repeated_plain.then(|| BlindWindow::from_now(turn)),
-        may_be_made_again: is_repeated_plain && may_be_made_again,
+        blind_window: needs_window.then(|| BlindWindow::from_now(turn)),
+        may_be_made_again: is_repeated && may_be_made_again,
     })))
 }
 

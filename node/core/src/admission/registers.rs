@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition, unbind_context};
-use quoit_protocol::edit::{EditAction, EditKey};
+use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction, EditKey};
 use quoit_protocol::{Expiry, Failure, FailureCode, Head, Key, Write, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, Level};
 use quoit_storage::layout::StoredKey;
@@ -14,7 +14,9 @@ use super::tasks::admit_task;
 use super::values::{adopt_context_time, content_of, open_context};
 use super::{RoutedWrite, adopt_client_time, invalid, ordered, rebuild_head, route_write};
 use crate::cluster::Cluster;
-use crate::coordinator::register::{Action, Condition, NewValue, RegisterRequest, RegisterTask};
+use crate::coordinator::register::{
+    Action, Attempt, Condition, NewValue, RegisterRequest, RegisterTask,
+};
 use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, RULES_SINCE};
 use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage, PeerTask};
@@ -76,6 +78,14 @@ impl KeyMessage {
             Self::Task(_) => return None,
         };
         Some(ChangeName::of_id((high, low)))
+    }
+
+    /// The oldest peer protocol whose coordinators serve the request well: earlier ones fail a repeated call if they cannot find it.
+    pub(crate) fn peer_version_wanted(&self) -> u16 {
+        match self {
+            Self::Edit(edit) if edit.may_be_made_again => ATTEMPTS_SINCE,
+            _ => self.peer_version_min(),
+        }
     }
 
     /// The oldest peer protocol in which the request can be forwarded.
@@ -209,6 +219,12 @@ pub(crate) fn admit_register(
         ordered::check_message(&message, table)?;
     }
     let name = message.name();
+    let attempt = match &message {
+        KeyMessage::Edit(edit) => {
+            edit.attempt.map(|number| Attempt { number, needs_fence: edit.is_repeated })
+        }
+        _ => None,
+    };
     let schema = routed.schema.as_deref().map(|schema| (schema, message.key().clone()));
     let (tried_since, may_be_done, task) = match message {
         KeyMessage::Write(write) => {
@@ -236,7 +252,7 @@ pub(crate) fn admit_register(
         check_task(&task, &key, schema, turn)?;
     }
     let request = RegisterRequest::new(origin, routed.deadline, task);
-    Ok(RegisterRequest { name, tried_since, may_be_done, ..request })
+    Ok(RegisterRequest { name, attempt, tried_since, may_be_done, ..request })
 }
 
 /// Adopts the time at which a client says that it has begun a change. The ballots of the change must be later:

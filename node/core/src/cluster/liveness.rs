@@ -156,6 +156,13 @@ impl Liveness {
         self.peers.get(&node).is_some_and(|peer| peer.last_version >= version)
     }
 
+    /// The peers that have used an earlier version than this when they were last connected.
+    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
+        let older =
+            self.peers.iter().filter(move |(_, peer)| (1..version).contains(&peer.last_version));
+        older.map(|(node, _)| *node)
+    }
+
     /// Whether a peer is connected and gossip considers it alive.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.is_usable() && !peer.seems_dead)

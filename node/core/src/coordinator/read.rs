@@ -322,6 +322,7 @@ impl ReadOperation {
             | ReplicaAnswer::Merge(_)
             | ReplicaAnswer::Page(..)
             | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::Recalled(_)
             | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
         }
     }

@@ -11,6 +11,7 @@
 //! | `promises` | the first step: asks the replicas for promises and for their states |
 //! | `compute` | carries out the requests on the latest state |
 //! | `blind` | skips the first step for plain writes and plain edits |
+//! | `calls` | receipts and fences, by which the calls of SDKs are made once |
 //! | `blocking` | lets requests wait for the intent of a transaction |
 //! | `reserving` | skips the first step for reserved keys |
 //! | `acceptance` | the second step: sends the new state to the replicas, and answers the requests |
@@ -40,6 +41,7 @@ mod acceptance;
 mod attempt;
 mod blind;
 mod blocking;
+mod calls;
 mod compute;
 mod promises;
 mod reporting;
@@ -53,6 +55,8 @@ use quoit_storage::version::{Actor, ChangeName, Dot, OutOfLineValue, SiblingSet}
 use smallvec::SmallVec;
 
 pub(crate) use self::blind::BlindWindow;
+pub(crate) use self::calls::Attempt;
+use self::calls::Proof;
 use self::compute::Outcome;
 pub(crate) use self::compute::has_expired;
 pub(crate) use self::request::{
@@ -63,7 +67,7 @@ use super::describe_refusal;
 use crate::cluster::quorum::Tally;
 use crate::event::Fence;
 use crate::messages::operation::{OperationId, Progress, Routing};
-use crate::messages::peer::Refusal;
+use crate::messages::peer::{Recalled, Recollection, Refusal};
 use crate::messages::tasks::LaneEvent;
 use crate::replica::ReplicaAnswer;
 use crate::shard::register_keys::LentToRound;
@@ -137,6 +141,12 @@ pub(crate) struct RegisterOperation {
     /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
     /// zero.
     promises: Vec<(NodeId, HybridTime, SiblingSet)>,
+    /// What these replicas know about the calls of the round.
+    recollections: Vec<(NodeId, Recollection)>,
+    /// Whether this attempt carries out no request, and only has the latest state decided.
+    is_settling: bool,
+    /// The ballot of such an attempt that has succeeded.
+    settled: Option<Dot>,
     /// Out-of-line values that came with the promises.
     values: Vec<OutOfLineValue>,
     /// The outbox of the state from which the outcomes follow.
@@ -193,12 +203,14 @@ struct WaitingRequest {
     outcome: Option<Outcome>,
     /// The outcomes of attempts that have sent the change, each with its ballot.
     made: SmallVec<[(Dot, Outcome); 1]>,
+    /// For a repeated call: what the promises of this attempt prove.
+    proof: Proof,
 }
 
 impl WaitingRequest {
     fn new(request: RegisterRequest) -> Self {
         let dot = Dot { time: HybridTime::ZERO, actor: Actor(0) };
-        Self { request, dot, outcome: None, made: SmallVec::new() }
+        Self { request, dot, outcome: None, made: SmallVec::new(), proof: Proof::Nothing }
     }
 
     /// The name under which states list the change.
@@ -213,11 +225,9 @@ impl WaitingRequest {
     }
 
     /// Whether the client wants the edit made although an earlier request may have made it. That does not hold for what
-    /// this round has sent.
+    /// this request has sent.
     fn may_be_made_again(&self) -> bool {
-        let is_wanted =
-            matches!(&self.request.task, RegisterTask::Edit(it) if it.may_be_made_again);
-        is_wanted && self.made.is_empty()
+        matches!(&self.request.task, RegisterTask::Edit(it) if it.may_be_made_again)
     }
 }
 
@@ -250,6 +260,9 @@ impl RegisterOperation {
             may_be_overtaken: false,
             pause_ms_max: PAUSE_MS_FIRST,
             promises: Vec::new(),
+            recollections: Vec::new(),
+            is_settling: false,
+            settled: None,
             values: Vec::new(),
             events: Vec::new(),
             wants_values: false,
@@ -327,6 +340,11 @@ impl RegisterOperation {
             (Step::Promises, ReplicaAnswer::Read(Ok(found), floor)) => {
                 self.on_promised(from, found, floor, turn, lent)
             }
+            (Step::Promises, ReplicaAnswer::Recalled(recalled)) => {
+                let Recalled { found, floor, recollection, .. } = *recalled;
+                self.recollections.push((from, recollection));
+                self.on_promised(from, found, floor, turn, lent)
+            }
             (Step::Acceptance, ReplicaAnswer::Merge(Ok(()))) => {
                 self.tally.count(from);
                 self.conclude(turn, lent)
@@ -338,6 +356,7 @@ impl RegisterOperation {
                 | ReplicaAnswer::Merge(_)
                 | ReplicaAnswer::Page(..)
                 | ReplicaAnswer::Rows(_)
+                | ReplicaAnswer::Recalled(_)
                 | ReplicaAnswer::EmptyVnodes(_),
             ) => Progress::Continue,
         }

@@ -229,6 +229,7 @@ impl ScanOperation {
             | ReplicaAnswer::Merge(_)
             | ReplicaAnswer::Page(..)
             | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::Recalled(_)
             | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
         }
     }

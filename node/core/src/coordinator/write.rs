@@ -335,6 +335,7 @@ impl WriteOperation {
             ReplicaAnswer::Read(..)
             | ReplicaAnswer::Page(..)
             | ReplicaAnswer::Rows(_)
+            | ReplicaAnswer::Recalled(_)
             | ReplicaAnswer::EmptyVnodes(_) => {
                 return Progress::Continue;
             }

@@ -10,10 +10,12 @@
 //! | `backlog` | the keys and events that wait for a batch |
 //! | `batch` | makes the next batch |
 //! | `chores` | what must be done with a batch before the next one |
+//! | `parking` | keeps a key that cannot be published from stopping its lane |
 
 mod backlog;
 mod batch;
 mod chores;
+mod parking;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quoit_protocol::Key;
 use quoit_ring::TableId;
 
+pub(crate) use self::parking::full_outbox;
 use self::steps::{Publisher, Purpose, Surroundings};
 use crate::messages::lane::LaneId;
 use crate::messages::operation::Job;

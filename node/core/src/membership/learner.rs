@@ -7,7 +7,8 @@
 //! 3. **Enter** a joint configuration: from now on, every write reaches this node too.
 //! 4. **Complete.** One more copy of the source's data, which begins and ends under the new configuration number. With
 //!    it, this node has every acknowledged write. If the source was declared dead, several other owners take its place.
-//!    With `register` tables, the data of all owners is needed that are not dead.
+//!    With `register` tables, the data of all owners is needed that are not dead. If a dead owner keeps its seat, the
+//!    others then get what they lack of it.
 //! 5. **Trust.** The store trusts the virtual node.
 //! 6. **Take over.** The source lets this node coordinate writes, so that no write is under way at the source when the
 //!    source loses its seat.
@@ -181,9 +182,9 @@ impl Learner {
                 turn.outbox.ask_storage_for_core(CoreTask::Trust { vnode }, request);
                 continue;
             }
-            for id in progress.to_complete(record, turn, floors) {
+            for (id, purpose) in progress.to_complete(record, turn, floors) {
                 if !transfers.has(id) {
-                    transfers.begin(id, Purpose::Complete, configuration, turn);
+                    transfers.begin(id, purpose, configuration, turn);
                 }
             }
         }

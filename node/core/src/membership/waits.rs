@@ -208,7 +208,7 @@ fn reason_of(ended: &Ended) -> Option<Wait> {
     };
     let (is_equal, needs_floor) = match ended.purpose {
         Purpose::Fill | Purpose::Complete => (result.is_gathered, true),
-        Purpose::GiveUp => (result.is_scattered, false),
+        Purpose::Share | Purpose::GiveUp => (result.is_scattered, false),
         Purpose::Close => (result.is_gathered && result.is_scattered, false),
     };
     if !result.is_trusted {

@@ -29,7 +29,7 @@ use std::hash::Hasher;
 ///   changes of members, about `register` tables and about datacenters that count separately.
 /// - 7 and 8: each message and field whose documentation names this version.
 pub const PEER_VERSION: u16 = 8;
-/// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts in the states of lanes.
+/// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts and parked keys in the states of lanes.
 pub const RULES_SINCE: u16 = 8;
 /// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
 /// long as there is such a table, a node talks only to peers that speak it.

@@ -15,7 +15,7 @@ use quoit_ring::tracking::{FeedId, Lane};
 use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::messages::tasks::LaneEvent;
+use crate::messages::tasks::{LaneEvent, WireEventId};
 
 /// Number of events of a lane whose stored batches have the same partition key.
 pub const PARTITION_EVENTS: u64 = 1 << 16;
@@ -49,8 +49,11 @@ pub struct LaneState {
     /// The latest batch. With each event: whether it has a number.
     pub events: Vec<(LaneEvent, bool)>,
     /// The cuts, in the order of their batches. Since peer protocol 8.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub cuts: Vec<Cut>,
+    /// The keys that may still have events of earlier batches, each with the last of these. Since peer protocol 8.
+    #[serde(default)]
+    pub parked: Vec<(Key, WireEventId)>,
 }
 
 /// A batch that expires before earlier ones: the retention has become shorter, or the clocks were ahead. It leaves a gap, so from its
@@ -117,7 +120,13 @@ impl LaneState {
     pub fn encode(&self) -> Bytes {
         let mut bytes = buffer_for(self.events.iter().map(|(event, _)| event.size_bytes()));
         bytes.push(u8::from(!self.events.is_empty()));
-        rmp_serde::encode::write(&mut bytes, self).expect("plain data always encodes into memory");
+        let Self { sequence, next_numbers, made_until, expires, feed, events, cuts, parked } = self;
+        let known_to_all = (sequence, next_numbers, made_until, expires, feed, events);
+        let written = match cuts.is_empty() && parked.is_empty() {
+            true => rmp_serde::encode::write(&mut bytes, &known_to_all),
+            false => rmp_serde::encode::write(&mut bytes, self),
+        };
+        written.expect("plain data always encodes into memory");
         bytes.into()
     }
 

@@ -11,6 +11,9 @@ use quoit_protocol::{Failure, Key, Stage, TraceId, Write, Written};
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, TableId, VnodeIndex, WallTime};
 use serde::{Deserialize, Serialize};
 
+pub use super::calls::{
+    AskFences, AskedCall, FenceCursor, FenceReport, KnownCall, Recalled, Recollection,
+};
 pub use super::spans::{EmptyVnodesAnswer, PeerEmptyVnodes};
 pub use crate::cluster::continuity::Life;
 pub use crate::cluster::record::messages::{
@@ -134,6 +137,9 @@ pub struct PeerPromise {
     pub ballot: (HybridTime, u64),
     /// Whether to send the out-of-line value as well.
     pub with_values: bool,
+    /// The calls of the round. With any, the promise is [`Recalled`]. Since peer protocol 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<AskedCall>,
 }
 
 /// Asks a replica to accept a state of a key in a `register` table. Answered by [`MergeAnswer`]. Since peer protocol 6.
@@ -385,6 +391,9 @@ quoit_protocol::messages! {
         EmptyVnodesAnswer(EmptyVnodesAnswer) = 194,
         Stopped(Stopped) = 195,
         CheckFragment(CheckFragment) = 196,
+        Recalled(Box<Recalled>) = 197,
+        AskFences(AskFences) = 198,
+        FenceReport(Box<FenceReport>) = 199,
     }
 }
 
@@ -421,6 +430,9 @@ impl PeerMessage {
             | Self::TakeOver(_)
             | Self::TookOver(_)
             | Self::PromiseKey(_)
+            | Self::Recalled(_)
+            | Self::AskFences(_)
+            | Self::FenceReport(_)
             | Self::AcceptKey(_)
             | Self::ForwardChange(_)
             | Self::ChangeForwarded(_)
@@ -486,6 +498,8 @@ impl PeerMessage {
         matches!(
             self,
             Self::ReadAnswer(_)
+                | Self::Recalled(_)
+                | Self::FenceReport(_)
                 | Self::MergeAnswer(_)
                 | Self::PageAnswer(_)
                 | Self::RowsAnswer(_)

@@ -13,9 +13,10 @@ use crate::event::{Effect, Effects, Tag};
 use crate::messages::operation::{OperationId, Origin, Progress};
 use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
+use crate::shard::fences::Fences;
 use crate::shard::operations::Operation;
 use crate::time::Now;
-use crate::turn::relays;
+use crate::turn::{Turn, relays};
 
 impl NodeCore {
     pub(super) fn on_peer(
@@ -79,12 +80,33 @@ impl NodeCore {
             PeerMessage::Relayed(relayed) => self.on_relayed(*relayed, now, effects),
             PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Ping(ping) => self.on_ping(from, &ping, now, effects),
+            PeerMessage::AskFences(asked) => {
+                self.adopt_peer_time(asked.time, now);
+                self.with_fences(now, effects, |fences, turn| fences.on_asked(from, &asked, turn));
+            }
+            PeerMessage::FenceReport(report) => {
+                self.with_fences(now, effects, |fences, turn| {
+                    fences.on_report(from, *report, turn)
+                });
+            }
             PeerMessage::Stopped(_) => self.on_peer_stopped(from, now, effects),
             PeerMessage::TakeOver(ask) => self.on_take_over(from, request, &ask, now, effects),
             // `Hello` and `Welcome` belong to the handshake, which the driver has completed. `membership` has taken
             // every `TookOver` before.
             PeerMessage::Hello(_) | PeerMessage::Welcome(_) | PeerMessage::TookOver(_) => {}
             other => unreachable!("{other:?} is not about members"),
+        }
+    }
+
+    /// A shard without its disk knows no fences, and can store none.
+    pub(super) fn with_fences(
+        &mut self,
+        now: Now,
+        effects: &mut Effects,
+        step: impl FnOnce(&mut Fences, &mut Turn<'_>),
+    ) {
+        if self.stop_reason().is_none() {
+            step(&mut self.shard.register_keys.fences, &mut turn!(self, now, effects));
         }
     }
 

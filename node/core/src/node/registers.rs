@@ -63,14 +63,20 @@ impl NodeCore {
         &mut self,
         id: OperationId,
         origin: Origin,
-        message: KeyMessage,
+        mut message: KeyMessage,
         routed: RoutedWrite,
         now: Now,
         effects: &mut Effects,
     ) {
-        let version = message.peer_version_min();
+        if let KeyMessage::Edit(edit) = &mut message
+            && !self.cluster.has_fences()
+        {
+            edit.do_without_fences();
+        }
+        let find =
+            |version| self.coordinator_of(routed.routing, &routed.stored_key, origin, version, now);
         let coordinator =
-            self.coordinator_of(routed.routing, &routed.stored_key, origin, version, now);
+            find(message.peer_version_wanted()).or_else(|_| find(message.peer_version_min()));
         let mut turn = turn!(self, now, effects);
         let to = match coordinator {
             Ok(node) => node,
@@ -141,7 +147,9 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let (origin, is_full) = (Origin::Scan { request }, self.is_full());
+        // The scan and its span are operations too. With a limit of two, no such read would ever begin.
+        let (origin, is_full) =
+            (Origin::Scan { request }, self.is_full() && self.operation_count() > 2);
         let id = self.shard.operations.new_id();
         let mut turn = turn!(self, now, effects);
         match if is_full {

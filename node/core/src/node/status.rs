@@ -105,6 +105,7 @@ impl NodeCore {
         problems.extend(self.settling_problem(now));
         problems.extend(self.plan_waits());
         problems.extend(self.sweep_waits(now));
+        problems.extend(self.observer.stalls.problems(&self.cluster, now.instant));
         problems.extend(
             self.record().and_then(|it| self.shard.holds.retirement.long_wait(it, now.instant)),
         );

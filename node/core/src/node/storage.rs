@@ -26,7 +26,10 @@ impl NodeCore {
     ) {
         self.shard.pending.storage.on_answered(tag, &answer);
         self.shard.note_hanging_disk();
-        let answer = self.on_fallback_written(answer, now);
+        let mut answer = self.on_fallback_written(answer, now);
+        if let StorageAnswer::Promised(_, Some(promise)) = &mut answer {
+            self.shard.register_keys.fences.complete(promise, &turn!(self, now, effects));
+        }
         // Before the answer reaches its operation: after a failed commit, the next dot needs a new actor.
         self.note_storage_health(&answer);
         if answer == StorageAnswer::TooLate {
@@ -156,7 +159,8 @@ impl NodeCore {
             | StorageAnswer::IndexRows(_)
             | StorageAnswer::EmptyVnodes(_)
             | StorageAnswer::Prepared(_)
-            | StorageAnswer::Promised(_)
+            | StorageAnswer::Promised(..)
+            | StorageAnswer::CallsKept { .. }
             | StorageAnswer::Saved(_)
             | StorageAnswer::Collectible(_)
             | StorageAnswer::Durable { .. }
@@ -282,6 +286,10 @@ impl NodeCore {
                 for vnode in self.shard.scrub.on_recounted(leaves, hides_keys, record) {
                     self.shard.settling.collect_vnode(vnode, now.instant);
                 }
+            }
+            (CoreTask::Calls, answer) => {
+                let has_more = answer == StorageAnswer::CallsKept { has_more: true };
+                self.with_fences(now, effects, |fences, turn| fences.on_stored(has_more, turn));
             }
             (CoreTask::Due, StorageAnswer::Due(found)) => {
                 self.shard.due.on_found(found, &mut turn!(self, now, effects));

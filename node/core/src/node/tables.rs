@@ -75,6 +75,7 @@ impl NodeCore {
         if events.contains(&RecordEvent::NewRecord) {
             self.shard.due.follow(&mut turn!(self, now, effects));
             self.shard.synced_tables.follow(&mut turn!(self, now, effects));
+            self.with_fences(now, effects, |fences, turn| fences.keep_up(turn));
             self.on_new_record(now, effects);
             self.on_configurations(now, effects);
             self.follow_dropped_tables(now.instant);

@@ -45,6 +45,8 @@ pub struct Counters {
     /// Attempts of these rounds, each under a ballot of its own. A round needs more than one if another node coordinates
     /// the same key, or if the record has changed.
     pub round_attempts: u64,
+    /// Repeated calls that were carried out although an earlier attempt may have made them.
+    pub calls_in_doubt: u64,
     /// Events that this node has appended to lanes.
     pub published_events: u64,
     /// Times that a publisher has paused, because a step had failed or another publisher had come between.
@@ -200,6 +202,7 @@ impl Counters {
             ("repeated_writes", self.repeated_writes),
             ("rounds", self.rounds),
             ("round_attempts", self.round_attempts),
+            ("calls_in_doubt", self.calls_in_doubt),
             ("exchanges", self.exchanges),
             ("failed_exchanges", self.failed_exchanges),
             ("repair_keys_in", self.repair_keys_in),

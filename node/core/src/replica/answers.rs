@@ -6,7 +6,7 @@ use quoit_storage::store::{Found, MutationOutcome, PageRow, Promised, ReadResult
 use super::ReplicaAnswer;
 use crate::event::StorageAnswer;
 use crate::messages::parts::SET_BYTES_MAX;
-use crate::messages::peer::{Refusal, WireRow, WireSet, wire_values};
+use crate::messages::peer::{Recalled, Refusal, WireRow, WireSet, wire_values};
 
 /// Turns the storage worker's answer into the replica's. `None` if the answer does not belong to a
 /// [`ReplicaRequest`](super::ReplicaRequest).
@@ -30,11 +30,20 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         }
         StorageAnswer::IndexRows(rows) => ReplicaAnswer::Rows(rows.ok_or(Refusal::Unreadable)),
         StorageAnswer::EmptyVnodes(empty) => ReplicaAnswer::EmptyVnodes(Ok(empty)),
-        StorageAnswer::Promised(Ok(promised)) => {
+        StorageAnswer::Promised(Ok(promised), recollection) => {
             let Promised { set, values, floor } = *promised;
-            ReplicaAnswer::Read(Ok((set, wire_values(values))), floor)
+            let (time, found) = (HybridTime::ZERO, (set, wire_values(values)));
+            match recollection {
+                Some(it) => ReplicaAnswer::Recalled(Box::new(Recalled {
+                    time,
+                    found,
+                    floor,
+                    recollection: *it,
+                })),
+                None => ReplicaAnswer::Read(Ok(found), floor),
+            }
         }
-        StorageAnswer::Promised(Err(outcome)) => {
+        StorageAnswer::Promised(Err(outcome), _) => {
             // A promise is never merged, so there is a reason.
             let refusal = merged(outcome).err().unwrap_or(Refusal::Invalid);
             ReplicaAnswer::Read(Err(refusal), HybridTime::ZERO)
@@ -58,6 +67,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::Listed(_)
         | StorageAnswer::Recounted { .. }
         | StorageAnswer::Due(_)
+        | StorageAnswer::CallsKept { .. }
         | StorageAnswer::FlagRead(_)
         | StorageAnswer::FlagChanged(_)
         | StorageAnswer::Saved(_)

@@ -24,7 +24,7 @@ use crate::turn::own_requests::OwnMessage;
 /// Maximum number of requests that wait for one key.
 const WAITING_MAX: usize = 256;
 /// Longest wait for a release, in milliseconds. A later due time comes from a wrong clock.
-const WAIT_MS_MAX: u64 = 8_000;
+pub(crate) const WAIT_MS_MAX: u64 = 8_000;
 /// The wait for an intent with such a due time. The wait begins anew once no request waits, so it must be shorter than usual deadlines.
 const WRONG_CLOCK_WAIT_MS: u64 = 1_000;
 /// Number of ended tries that are remembered.
@@ -156,6 +156,7 @@ impl IntentWaits {
         while let Some((_, key)) = self.wakes.first().filter(|(at, _)| *at <= now).cloned() {
             self.change(&key, |held| {
                 held.resolve_if(&key, |holder| holder.resolve_at.is_some_and(|at| at <= now), turn);
+                held.refuse_if_stuck(turn);
                 let reason =
                     "time ran out while the request waited for a transaction that holds the key";
                 let is_late = |it: &RegisterRequest| it.deadline <= now;
@@ -222,6 +223,17 @@ impl HeldKey {
             |asked: &KeyRequest| asked.request.task.preparing_try().map(|it| it.priority);
         let place = self.waiting.partition_point(|other| priority(other) <= priority(&asked));
         self.waiting.insert(place, asked);
+        self.refuse_if_stuck(turn);
+    }
+
+    /// Refuses all requests if the intent is to be resolved, and cannot be. At their deadlines, no client would hear the reason any more.
+    fn refuse_if_stuck(&mut self, turn: &mut Turn<'_>) {
+        let holder = self.holder.as_ref().filter(|it| it.resolve_at.is_none());
+        let decision = holder.map(|it| &it.owner.decision);
+        if let Some(outage) = decision.and_then(|it| turn.cluster.outage(it.table, &it.id)) {
+            let reason = format!("the key is held by a transaction whose decision {outage}");
+            self.refuse_if(|_| true, &not_done(FailureCode::Unavailable, reason), turn);
+        }
     }
 
     fn resolve_if(

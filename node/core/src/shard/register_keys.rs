@@ -4,6 +4,7 @@ use quoit_storage::layout::StoredKey;
 
 use super::briefly_reserved_keys::BrieflyReservedKeys;
 use super::dots::Dots;
+use super::fences::Fences;
 use super::intent_waits::IntentWaits;
 use super::reserved_keys::{Reserved, ReservedKeys, Term};
 use super::states_in_transit::StatesInTransit;
@@ -18,6 +19,7 @@ pub(crate) struct RegisterKeys {
     pub(crate) briefly_reserved: BrieflyReservedKeys,
     pub(crate) in_transit: StatesInTransit,
     pub(crate) intents: IntentWaits,
+    pub(crate) fences: Fences,
 }
 
 impl RegisterKeys {

@@ -8,12 +8,17 @@
 
 use std::sync::Arc;
 
-use quoit_ring::with_sources;
+use quoit_ring::{Placement, with_sources};
 use quoit_storage::disk::Disk;
+use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
-use quoit_storage::store::{MutationOutcome, PageRange, ReadResult, Reader, RowSearch, Writer};
+use quoit_storage::store::{
+    CallFence, MutationOutcome, PageRange, ReadResult, Reader, RowSearch, Writer,
+};
+use quoit_storage::version::ChangeName;
 
 use super::{StorageAnswer, StorageRequest, TreeLevel};
+use crate::messages::calls::{AskedCall, KnownCall, Recollection};
 use crate::messages::rows::RowRange;
 use crate::storage::tag::Tag;
 
@@ -163,6 +168,7 @@ impl StorageRequest {
             | Self::Due(_)
             | Self::FlagTables(_)
             | Self::SyncTables(_)
+            | Self::KeepCalls { .. }
             | Self::ChangeFlag { .. }
             | Self::Save { .. }) => {
                 unreachable!("no read was handed to a reader: {other:?}")
@@ -199,9 +205,18 @@ impl StorageRequest {
                 (prepared(&outcome, wants_prepared), StorageAnswer::Applied(outcome))
             }
             Self::Learn { mutation } => (None, StorageAnswer::Applied(writer.learn(*mutation))),
-            Self::Promise { key, placement, ballot, with_values, learns } => {
+            Self::Promise { key, placement, ballot, with_values, learns, calls } => {
                 let promised = writer.promise(&key, placement, ballot, with_values, learns);
-                (None, StorageAnswer::Promised(promised.map(Box::new)))
+                let is_asked = promised.is_ok() && !calls.is_empty();
+                let recollection =
+                    is_asked.then(|| Box::new(recall(&calls, &key, placement, writer)));
+                (None, StorageAnswer::Promised(promised.map(Box::new), recollection))
+            }
+            Self::KeepCalls { uptime_seconds, fences, gaps } => {
+                let has_more = writer.keep_calls(uptime_seconds);
+                fences.into_iter().for_each(|fence| writer.put_fence(fence));
+                gaps.into_iter().for_each(|vnode| writer.note_gap(vnode));
+                (None, StorageAnswer::CallsKept { has_more })
             }
             Self::Accept { mutation, may_have_intent: true, .. }
                 if writer.may_have_lost_intent(&mutation) =>
@@ -346,6 +361,28 @@ impl StorageRequest {
     }
 }
 
+/// Stores the fences that come with a promise, and reads the receipts. The core adds the fences that it knows.
+fn recall(
+    calls: &[AskedCall],
+    key: &StoredKey,
+    placement: Placement,
+    writer: &mut Writer,
+) -> Recollection {
+    let vnode = writer.vnode_of(key);
+    let known = calls.iter().map(|&AskedCall { call, fence, wants_receipts }| {
+        if let Some(attempt) = fence {
+            writer.put_fence(CallFence { call: ChangeName(call), attempt, vnode, age_seconds: 0 });
+        }
+        let found = match wants_receipts {
+            true => writer.receipts(key, placement, ChangeName(call)),
+            false => Default::default(),
+        };
+        let receipts = found.ballots.into_iter().map(|ballot| ballot.map(Into::into)).collect();
+        KnownCall { call, fence, receipts, is_complete: found.is_complete }
+    });
+    Recollection { vnode, calls: known.collect(), permits: Vec::new() }
+}
+
 /// The answer that a merge has before its commit, if the core wants one and the merge has succeeded.
 fn prepared(outcome: &MutationOutcome, is_wanted: bool) -> Option<StorageAnswer> {
     match outcome {
@@ -368,7 +405,7 @@ impl StorageAnswer {
             Self::Applied(MutationOutcome::Merged(_) | MutationOutcome::Older(_))
             | Self::AppliedMany(_)
             | Self::Cleaned(_)
-            | Self::Promised(_) => {
+            | Self::Promised(..) => {
                 *self = Self::NotCommitted(reason.to_owned());
             }
             Self::FallbackWritten { hint, outcome, .. } => {

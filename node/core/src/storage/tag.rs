@@ -90,6 +90,7 @@ impl Tag {
                 | CoreTask::Recount
                 | CoreTask::Cleanup
                 | CoreTask::Due
+                | CoreTask::Calls
                 | CoreTask::Flag { .. }
                 | CoreTask::FireAndForget,
             ) => false,
@@ -146,6 +147,8 @@ pub enum CoreTask {
     Recount,
     /// Runs a step of the cleanup.
     Cleanup,
+    /// Stores fences and gaps, and removes expired entries about calls.
+    Calls,
     /// Searches the due lists.
     Due,
     /// Reads or changes the flag of a key.

@@ -21,6 +21,7 @@ use quoit_storage::version::{DecisionKey, Try};
 
 use super::Ticket;
 use super::ending::Endings;
+use crate::messages::handshake::RULES_SINCE;
 use crate::messages::operation::{Job, Origin, Progress, not_done};
 use crate::messages::tasks::WireDot;
 use crate::shard::dots::Dots;
@@ -84,8 +85,14 @@ pub(super) struct Call {
     tries: u8,
     /// Number of tries that others have aborted.
     aborts: u8,
+    /// When the latest try has begun.
+    try_began: Instant,
+    /// Number of tries whose prepares were not answered in time.
+    timeouts: u8,
     /// Number of commits that were sent, of all tries.
     commits: u32,
+    /// Number of commits of the latest try that may take effect. Without one, it can release its keys without the decision.
+    open_commits: u32,
     /// Number of steps that this try or this pass has sent.
     asked: usize,
     /// The result of each step in this try or this pass.
@@ -131,7 +138,10 @@ impl Call {
             holds_keys: false,
             tries: 0,
             aborts: 0,
+            try_began: Instant::default(),
+            timeouts: 0,
             commits: 0,
+            open_commits: 0,
             asked: 0,
             found: Vec::new(),
             found_bytes: 0,
@@ -239,6 +249,24 @@ impl Call {
         if self.may_be_repetition() { self.recall(around) } else { self.begin_try(around) }
     }
 
+    /// The failure of a call whose decision or one of whose keys has no majority. Its intents would hold the other keys in vain, and
+    /// without the decision nobody else could release them.
+    fn outage(&self, turn: &Turn<'_>) -> Option<Failure> {
+        let of_step = |(number, step): (u32, &Step)| {
+            let outage = turn.cluster.outage(step.table, &step.key.partition)?;
+            Some(not_done(FailureCode::Unavailable, format!("the key of action {number} {outage}")))
+        };
+        (1..).zip(&self.parts.steps).find_map(of_step).or_else(|| self.outage_of_decision(turn))
+    }
+
+    fn outage_of_decision(&self, turn: &Turn<'_>) -> Option<Failure> {
+        let decision = self.decision.as_ref()?;
+        let outage = turn.cluster.outage(decision.table, &decision.id)?;
+        let reason =
+            format!("the decision of the transaction, which is stored by its id, {outage}");
+        Some(not_done(FailureCode::Unavailable, reason))
+    }
+
     /// Whether earlier calls may have had the same idempotency id.
     fn may_be_repetition(&self) -> bool {
         self.parts.is_named || self.parts.is_repeated
@@ -305,11 +333,16 @@ impl Call {
         failure: Failure,
         around: &mut Surroundings<'_, '_>,
     ) -> Progress {
+        // A coordinator of an earlier release calls no commit unknown.
+        let is_certain = !failure.unknown && around.turn.cluster.has_none_before(RULES_SINCE);
+        self.open_commits -= u32::from(self.phase == Phase::Committing && is_certain);
         match self.phase {
             Phase::Reading | Phase::Enabling => self.fail(failure, around),
             _ if failure.code == FailureCode::UnknownTable => self.fail(failure, around),
             Phase::Preparing => self.on_unprepared(place, failure, around),
-            Phase::Recalling | Phase::Committing | Phase::Refusing => self.pause(failure, around),
+            Phase::Recalling | Phase::Committing | Phase::Refusing => {
+                self.pause(self.outage_of_decision(around.turn).unwrap_or(failure), around)
+            }
         }
     }
 
@@ -319,7 +352,7 @@ impl Call {
         (self.failures, self.trouble) = (self.failures + 1, Some(failure));
         let longest_ms = (8_u64 << self.failures.min(8)).min(PAUSE_MS_MAX);
         let until = around.turn.instant().plus_ms(around.dots.draw_pause_ms(longest_ms));
-        let is_before_commit = matches!(self.phase, Phase::Recalling | Phase::Preparing);
+        let is_before_commit = self.phase != Phase::Refusing && self.open_commits == 0;
         if is_before_commit && until.plus_ms(ANSWER_MS) > self.parts.deadline {
             return self.run_out_of_time(around);
         }
@@ -362,7 +395,7 @@ impl Call {
 
     /// Ends the call without a result.
     fn fail(&mut self, failure: Failure, around: &mut Surroundings<'_, '_>) -> Progress {
-        let is_committing = self.phase == Phase::Committing && self.holds_keys;
+        let is_committing = self.open_commits > 0 && self.holds_keys;
         match is_committing {
             // The commit may still take effect, so the intents stay until the try is closed.
             true => self.end_try(Endings::abandon, around),
@@ -390,8 +423,6 @@ impl Call {
 }
 
 fn faulty_answer() -> Failure {
-    not_done(
-        FailureCode::Unavailable,
-        "a coordinator has sent an answer that does not fit the request",
-    )
+    let reason = "a coordinator has sent an answer that does not fit the request";
+    Failure { unknown: true, ..not_done(FailureCode::Unavailable, reason) }
 }

@@ -20,6 +20,7 @@ use crate::messages::operation::{Job, Progress};
 use crate::messages::parts::client_key;
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone, WireDot};
 use crate::messages::transactions::TransactionTask;
+use crate::observer::stalls::Stall;
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::expiry::corrected_time;
@@ -121,6 +122,7 @@ impl Endings {
 
     /// Removes the intent of another call from one key. [`OwnMessage::Resolved`] follows.
     pub(crate) fn resolve(&mut self, at: StoredKey, owner: Try, turn: &mut Turn<'_>) {
+        Stall::Decision.find(at.table(), (owner.decision.table, &owner.decision.id), turn);
         let key = (at.table(), client_key(&at));
         let cause = Cause::Intent(at, owner.id);
         if self.causes.insert(cause.clone()) {

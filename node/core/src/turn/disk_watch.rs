@@ -57,7 +57,7 @@ impl DiskWatch {
             // The watched request waits in a long queue, but the disk works.
             StorageAnswer::Applied(_)
             | StorageAnswer::AppliedMany(_)
-            | StorageAnswer::Promised(_) => {
+            | StorageAnswer::Promised(..) => {
                 self.checks = 0;
             }
             _ => {}

@@ -200,7 +200,33 @@ fn samples() -> Vec<PeerMessage> {
         Box::new(NotMember { epoch: Epoch(1), record: None }).into(),
         TakeOver { time, vnodes: vec![(VnodeIndex(3), ConfigurationNumber(2))] }.into(),
         TookOver { time, result: Ok(()) }.into(),
+        Box::new(Recalled {
+            time,
+            found: (Bytes::from_static(b"set"), Vec::new()),
+            floor: time,
+            recollection: Recollection {
+                vnode: head().vnode,
+                calls: vec![KnownCall {
+                    call: 7,
+                    fence: Some(2),
+                    receipts: vec![None],
+                    is_complete: true,
+                }],
+                permits: vec![(NodeId(2), time)],
+            },
+        })
+        .into(),
+        AskFences { epoch: Epoch(3), time, from: FenceCursor::default() }.into(),
+        Box::new(FenceReport {
+            epoch: Epoch(3),
+            from: FenceCursor::default(),
+            next: FenceCursor { run: 5, count: 1 },
+            fences: vec![(7, 2, head().vnode, 60)],
+            permit: Some(time),
+        })
+        .into(),
         PeerPromise {
+            calls: vec![AskedCall { call: 7, fence: Some(2), wants_receipts: true }],
             head: head(),
             epoch: Epoch(2),
             key: key(),
@@ -291,6 +317,7 @@ fn every_message_is_decoded_to_itself() {
             .chain(182..=183)
             .chain(187..=188)
             .chain(191..=195)
+            .chain(197..=199)
             .collect(),
         "each kind has a sample here"
     );

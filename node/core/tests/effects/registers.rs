@@ -255,7 +255,14 @@ fn a_replica_serves_the_steps_of_a_round_under_its_own_version_of_the_record_onl
     };
     let epoch = bench.core.epoch();
     let head = bench.peer_head(TIME);
-    let promise = PeerPromise { head, epoch, key: key(), ballot: (TIME, 5), with_values: false };
+    let promise = PeerPromise {
+        head,
+        epoch,
+        key: key(),
+        ballot: (TIME, 5),
+        with_values: false,
+        calls: Vec::new(),
+    };
     for other in [Epoch(epoch.0 - 1), Epoch(epoch.0 + 1)] {
         assert!(is_refused(&bench.peer(2, 5, PeerPromise { epoch: other, ..promise.clone() })));
     }
@@ -267,7 +274,7 @@ fn a_replica_serves_the_steps_of_a_round_under_its_own_version_of_the_record_onl
     let record = bench.followed().clone();
     bench.follow(record);
     let promised = Promised { set: Bytes::new(), values: Vec::new(), floor: HybridTime::ZERO };
-    let answer = StorageAnswer::Promised(Ok(Box::new(promised)));
+    let answer = StorageAnswer::Promised(Ok(Box::new(promised)), None);
     assert!(is_refused(&bench.storage(*tag, answer)), "the record has changed meanwhile");
 }
 
@@ -281,8 +288,14 @@ fn a_replica_refuses_ballots_that_are_far_ahead_of_its_clock() {
         let set = codec::encode(&SiblingSet::blind(version, &[]));
         let accept =
             PeerAccept { head, epoch, key: key(), set, values: Vec::new(), reserved_until: None };
-        let promise =
-            PeerPromise { head, epoch, key: key(), ballot: (time, 5), with_values: false };
+        let promise = PeerPromise {
+            head,
+            epoch,
+            key: key(),
+            ballot: (time, 5),
+            with_values: false,
+            calls: Vec::new(),
+        };
         for effects in [bench.peer(2, 5, promise), bench.peer(2, 6, accept)] {
             let asks_storage = matches!(&effects[..], [Effect::ToStorage { .. }]);
             assert_eq!(asks_storage, is_served, "{effects:?}");

@@ -28,7 +28,7 @@ struct CounterMetric {
 }
 
 /// The core's counters that are shown here. Other metrics show the other counters.
-const COUNTER_METRICS: [CounterMetric; 16] = [
+const COUNTER_METRICS: [CounterMetric; 17] = [
     CounterMetric {
         name: "repairs",
         help: "Outdated replicas that were repaired after a request was answered",
@@ -122,6 +122,12 @@ const COUNTER_METRICS: [CounterMetric; 16] = [
         help: "Attempts of rounds in register tables; many more than rounds if several nodes coordinate one key",
         label: "",
         counters: &[("round_attempts", "")],
+    },
+    CounterMetric {
+        name: "calls_in_doubt",
+        help: "Repeated calls that were carried out although nothing could tell whether an earlier attempt had made them",
+        label: "",
+        counters: &[("calls_in_doubt", "")],
     },
     CounterMetric {
         name: "transactions",

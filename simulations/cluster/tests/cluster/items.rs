@@ -1,5 +1,6 @@
 //! Tables with a schema: their creation, edits of their items, and the expiry that follows from the items.
 
+mod calls;
 mod edits;
 mod ended_expiry;
 mod expiry;

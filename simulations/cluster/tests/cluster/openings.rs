@@ -1,15 +1,18 @@
 //! Members and datacenters that join a running cluster, or take the place of others: no acknowledged write is lost.
 
+use quoit_core::peer::{PeerAccept, PeerPromise};
 use quoit_protocol::ClientResponse;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::Staged;
-use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
+use quoit_storage::codec;
+use quoit_storage::version::{Actor, Content, Dot, SiblingSet, Version};
 
 use crate::closings::{
     at_level, begin, check_keys, finish, often, read, recover_without, write_keys,
 };
 use crate::removals::by_voters;
-use crate::world::{WEST_AND_EAST, World, member, named, node, options};
+use crate::world::{WEST_AND_EAST, World, key, member, named, node, options, put, repair_seldom};
 
 /// A cluster with a node in each of these datacenters, and a table with N = 3.
 fn world(seed: u64, datacenters: &[&str], policy: ConflictPolicy) -> (World, TableId) {
@@ -152,25 +155,62 @@ fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
     assert_eq!(world.record(node(1)).members.len(), 3);
 }
 
-/// No move takes the seats of the removed member, so `quoit cancel` could bring back states that the new replicas have not seen.
+/// No move takes the seats of the removed member.
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
-fn registers_leave_a_datacenter_with_a_removed_member_only_after_an_operator_has_agreed() {
+fn a_new_datacenter_replaces_one_with_a_removed_member() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
         let (mut world, table) = world(1, &["west"; 3], policy);
         let keys = write_keys(&mut world, 1, table, 20, Level::Quorum);
+        world.table(
+            "loose",
+            TableOptions { write_level: Level::One, ..options(ConflictPolicy::Latest) },
+        );
         world.wipe(node(3));
-        let going = vec![Staged::Leave(node(1)), Staged::Leave(node(2)), Staged::Remove(node(3))];
-        begin_joining(&mut world, 1, &[(4, "east"), (5, "east"), (6, "east")], going);
-        world.run_ms(20_000);
-        let waits = [4, 5, 6].map(|id| world.core(node(id)).plan_waits()).concat().concat();
-        assert_eq!(waits.contains("accept-loss"), policy == ConflictPolicy::Register, "{waits}");
-        if policy == ConflictPolicy::Register {
-            accept_losses(&mut world, &[4, 5, 6]);
-        }
+        replace_west_without_node_3(&mut world);
         finish(&mut world, 4, |_| {});
         check_keys(&mut world, [4, 5, 6], table, &keys, Level::Quorum);
     }
+}
+
+fn replace_west_without_node_3(world: &mut World) {
+    let going = vec![Staged::Leave(node(1)), Staged::Leave(node(2)), Staged::Remove(node(3))];
+    begin_joining(world, 1, &[(4, "east"), (5, "east"), (6, "east")], going);
+}
+
+/// The removed member may hold a state under the promised ballot, which `quoit cancel` would bring back.
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_new_seat_beside_a_removed_member_gets_no_state_that_a_promise_forbids() {
+    let world = World::placed(1, &["west"; 3], 8, repair_seldom);
+    let (mut world, table) = world.and_table(options(ConflictPolicy::Register));
+    let time = world.put(node(1), table, put("k", "decided")).expect("all are up").time;
+    let (head, epoch) = (world.peer_head(node(1), table, b"k"), world.record(node(1)).epoch);
+    let ballot = Dot { time: time.plus_ms(1), actor: Actor(7) };
+    let set =
+        codec::encode(&SiblingSet::blind(Version::new(ballot, Content::Tombstone, None), &[]));
+    let accept =
+        PeerAccept { head, epoch, key: key("k"), set, values: Vec::new(), reserved_until: None };
+    world.tell(node(3), node(1), accept);
+    let promised = time.plus_ms(2);
+    let promise = PeerPromise {
+        head,
+        epoch,
+        key: key("k"),
+        ballot: (promised, 8),
+        with_values: false,
+        calls: Vec::new(),
+    };
+    world.tell(node(3), node(2), promise);
+    world.run_ms(100);
+    world.crash(node(3), false);
+    assert_eq!(world.latest_state(table, &key("k")).ballot(), Some(ballot));
+
+    replace_west_without_node_3(&mut world);
+    let row = world.vnode_of("k").0 as usize;
+    world.run_until("a seat is open", |world| widths(world, 1)[row] > 3);
+    let held = world.stored(node(2), table, "k").and_then(|state| state.ballot());
+    assert!(held.is_some_and(|it| it.time > promised), "{held:?}");
 }
 
 /// After the loss of half of the members, in both datacenters, new ones take their places.

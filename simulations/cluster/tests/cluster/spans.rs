@@ -52,6 +52,22 @@ fn spans_with_any_limit_have_each_live_key_once_and_in_order() {
     }
 }
 
+/// A span, its page and the read of a key whose replicas differ are three operations.
+#[test]
+fn an_export_of_registers_goes_on_however_few_operations_a_node_takes() {
+    let world = World::with(1, 3, |config| {
+        without_repair(config);
+        config.operations_max = 2;
+    });
+    let (mut world, table) = world.and_table(options(ConflictPolicy::Register));
+    world.isolate(node(1));
+    world.put(node(2), table, put("missed", "v")).expect("two are up");
+    world.recover_all();
+    world.crash(node(3), false);
+    world.run_ms(1_000);
+    assert_eq!(world.export_spans(node(1), table, QUORUM).0, [key("missed")]);
+}
+
 #[test]
 fn a_key_that_one_replica_has_missed_is_not_skipped() {
     let (mut world, table) = world(3, ConflictPolicy::Latest, 0);

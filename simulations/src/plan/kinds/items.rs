@@ -34,7 +34,7 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
     }
     schedule.extras.items = Some(items);
     if random.below(3) > 0 {
-        // A floor that rises within seconds cuts all lists of changes, so most repetitions would end as unknown.
+        // A floor that rises within seconds cuts all lists of changes, so only receipts would be tested.
         schedule.rarities.settle_behind_ms = Rarities::default().settle_behind_ms;
     }
     if random.below(4) == 0 {

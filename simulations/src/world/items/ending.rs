@@ -81,20 +81,18 @@ impl World {
         for (fault, needs_excuse) in self.item_faults(&Moments::default()) {
             // Most histories need no excuse, and the report counts those that do.
             if needs_excuse {
-                *self.tally.calls.entry("items that met a limit").or_default() += 1;
+                *self.tally.calls.entry("items with a call that was made again").or_default() += 1;
             }
             self.checks.items.calls.expect(fault.is_none(), || fault.unwrap_or_default());
         }
     }
 
-    /// For each item that is judged: the fault in its history, and whether there is one without the limits of the retry rule.
+    /// For each item that is judged: the fault in its history, and whether there is one unless calls in doubt may count twice.
     pub(in crate::world) fn item_faults(&self, moments: &Moments) -> Vec<(Option<String>, bool)> {
         let history = &self.checks.items;
         let judge = |key: u32| {
             let needs_excuse = history.find_fault(key, &BTreeSet::new(), moments).is_some();
-            let excused = history
-                .intents(key)
-                .filter(|it| self.items.retries.excuses(key, it.id, it.is_plain()));
+            let excused = history.intents(key).filter(|it| self.items.retries.is_in_doubt(it.id));
             let fault = needs_excuse
                 .then(|| history.find_fault(key, &excused.map(|it| it.id).collect(), moments));
             (fault.flatten().map(|fault| format!("item {key}: {fault}")), needs_excuse)

@@ -75,7 +75,6 @@ impl World {
         node: usize,
         intent: Intent,
         number: u32,
-        age_ms: u64,
         mut sdk: oneshot::Sender<Reply>,
     ) {
         let definition = self.newest_record().table(items::TABLE).cloned();
@@ -87,7 +86,7 @@ impl World {
         let calls = gateway.calls.clone();
         let mut connection = gateway.connections.subscribe();
         let may_throttle = !self.items.is_calm;
-        let role = Role::Gateway { node, call: intent.id, is_late: sdk.is_closed() };
+        let role = Role::Gateway { node, call: intent.id };
         self.run_task(cluster, node, role, async move |link| {
             let attempt = CallAttempt { call: id_of(intent.id), number };
             let reply = async {
@@ -97,7 +96,7 @@ impl World {
                 }
                 let table = link.library().table_of(&definition);
                 let key = workloads::key(intent.key);
-                let edit = Edit::from(intent.edit()).of_age(attempt, age_ms);
+                let edit = Edit::from(intent.edit());
                 Reply::of(calls.edit(&table, &key, &edit, attempt, || link.wall()).await.err())
             };
             if let Some(reply) = unless(unless(connection.changed(), sdk.closed()), reply).await {
@@ -143,7 +142,7 @@ async fn call(
         let delay_us =
             link.below(if happens(late_percent) { DELAYS_US_MAX.1 } else { DELAYS_US_MAX.0 });
         link.tell_in(delay_us, move |world, cluster| {
-            world.serve(cluster, gateway, intent, number, delay_us / 1_000, sdk)
+            world.serve(cluster, gateway, intent, number, sdk)
         });
         let received = async {
             let reply = reply.await.ok();

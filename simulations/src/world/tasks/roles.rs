@@ -15,11 +15,10 @@ pub(in crate::world) enum Role {
     /// The same, and it lasts until the end of the run.
     Program,
     Sdk,
-    /// A node serves an attempt of a call. The attempt is late if its SDK had given it up before.
+    /// A node serves an attempt of a call.
     Gateway {
         node: usize,
         call: u32,
-        is_late: bool,
     },
     Condition(Operation),
     Watcher,
@@ -46,12 +45,8 @@ impl World {
         request: &mut Request,
     ) -> u64 {
         match (&link.role, request.message()) {
-            (&Role::Gateway { call, is_late, .. }, ClientRequest::EditKey(edit)) => {
-                if edit.is_repeated {
-                    self.items.retries.on_repeated(call, link.wall());
-                } else {
-                    self.items.retries.on_first(call, link.wall(), is_late);
-                }
+            (&Role::Gateway { call, .. }, ClientRequest::EditKey(edit)) if edit.is_repeated => {
+                self.items.retries.on_repeated(call)
             }
             (Role::Condition(operation), ClientRequest::Write(_)) => {
                 _ = self.ledger.on_write(operation, cluster.time_us())
@@ -89,7 +84,10 @@ impl World {
                 Role::Watcher,
                 ClientRequest::ReadLane(read),
                 Ok(Answer::Other(ClientResponse::Lane(page))),
-            ) => self.check_page(read, page),
+            ) => {
+                self.observe_lane(cluster, read);
+                self.check_page(read, page);
+            }
             (Role::Jobs(_), ClientRequest::EditKey(edit), _) => self.on_renewal(edit, outcome),
             _ => {}
         }

@@ -281,10 +281,7 @@ impl World {
         let values = events.iter().filter(|event| !is_renewal(event)).flat_map(|event| &event.new);
         let writers = Vec::from_iter(values.map(|value| writer(value).unwrap_or(u32::MAX)));
         let writes = match is_item {
-            true => self
-                .checks
-                .items
-                .past_writes(key, |it| self.items.retries.excuses(key, it.id, it.is_plain())),
+            true => self.checks.items.past_writes(key, |it| self.items.retries.is_in_doubt(it.id)),
             false => self.ledger.past_writes((table, key)),
         };
         // The event of a transaction is made by its release, which follows the answer.

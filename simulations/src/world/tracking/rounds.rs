@@ -3,13 +3,14 @@
 use quoit_core::event::StorageAnswer;
 use quoit_core::lane::{Batch, LaneId, LaneState};
 use quoit_protocol::Key;
+use quoit_protocol::feed::ReadLane;
 use quoit_protocol::index::EntryContent;
 use quoit_ring::tracking::{FeedId, Lane};
 use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
 use quoit_simulated_cluster::{SimulatedCluster, Stored, Subject, node_id};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, Mutation, MutationOutcome};
+use quoit_storage::store::{Change, Found, Mutation, MutationOutcome};
 use quoit_storage::version::{Content, Dot};
 
 use crate::decisions::State;
@@ -103,13 +104,37 @@ impl World {
                 (Subject::Mutation(key), StorageAnswer::Applied(MutationOutcome::Merged(set))) => {
                     (StoredKey::from_bytes(key.clone()).expect("the store has taken this key"), set)
                 }
-                (Subject::Promise(key, _), StorageAnswer::Promised(Ok(promised))) => {
+                (Subject::Promise(key, _), StorageAnswer::Promised(Ok(promised), _)) => {
                     (key.clone(), &promised.set)
                 }
                 _ => continue,
             };
             let set = Some(set).filter(|_| self.decisions.is_open(&key));
             if let Some(ballot) = set.and_then(|set| codec::decode(set).ok()?.ballot()) {
+                self.on_held(cluster, node, &key, ballot);
+            }
+        }
+    }
+
+    /// Observes the states of a lane that the stores hold now. Repair may have given one a majority, of which no coordinator knows yet.
+    pub(in crate::world) fn observe_lane(&mut self, cluster: &SimulatedCluster, read: &ReadLane) {
+        let record = self.newest_record();
+        let Some(tracking) =
+            record.table_by_id(read.head.table).and_then(|it| it.tracking.as_ref())
+        else {
+            return;
+        };
+        let key = stored_key(
+            record,
+            tracking.log,
+            &Key { partition: read.partition.clone(), sort: Default::default() },
+        );
+        for node in cluster.running_nodes() {
+            if self.decisions.is_open(&key)
+                && let Found::Set(set) =
+                    cluster.machines[node].running().reader(key.token()).read(&key)
+                && let Some(ballot) = codec::decode(&set).ok().and_then(|state| state.ballot())
+            {
                 self.on_held(cluster, node, &key, ballot);
             }
         }

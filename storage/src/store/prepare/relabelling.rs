@@ -22,7 +22,8 @@ impl Writer {
         if held.counts_mark {
             delta.permanent ^= digest::mark_digest(&key);
         }
-        let change = DigestChange { delta, over_damage: false, former: Some(former) };
+        let change =
+            DigestChange { delta, over_damage: false, former: Some(former), receipts: None };
         let standing =
             Standing { incomplete: held.is_marked, placement, era: held.era, flag: held.flag };
         let record =

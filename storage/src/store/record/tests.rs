@@ -22,7 +22,12 @@ fn a_record_reads_back_as_it_was_laid_out() {
     let buckets = vec![bucket(1 << 36, 6, -2), bucket(2 << 36, 7, 1)];
     let delta = Delta { permanent: 5, buckets, live: 1, tombstones: -1, bytes: -70 };
     for (over_damage, is_gone) in [(false, false), (true, false), (false, true), (true, true)] {
-        let change = DigestChange { delta: delta.clone(), over_damage, former: None };
+        let change = DigestChange {
+            delta: delta.clone(),
+            over_damage,
+            former: None,
+            receipts: over_damage.then_some(Receipting { held: HybridTime(5), second: 6 }),
+        };
         let record = record_of(&change, is_gone);
         let sealed = record.sealed();
         assert_eq!(sealed.is_none(), is_gone);

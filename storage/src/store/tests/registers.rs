@@ -1,6 +1,7 @@
 //! Promises and accepted states of `register` tables. What a replica has promised or accepted holds after crashes,
 //! damage, repair and garbage collection.
 
+mod calls;
 mod intents;
 mod replicas;
 mod schedules;

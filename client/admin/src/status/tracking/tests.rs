@@ -1,4 +1,4 @@
-use quoit_protocol::status::NodeStatus;
+use quoit_protocol::status::{NodeStatus, TableStatus};
 use quoit_ring::{ClusterRecord, TableId};
 
 use super::*;
@@ -75,4 +75,18 @@ fn hidden_tables_add_bytes_to_a_node_but_no_keys_and_no_shortages() {
     let short: Vec<String> =
         shortages(&whole, |_, _, _| false).into_iter().map(|it| it.table).collect();
     assert_eq!(short, ["unicode", "carts", "orders"]);
+}
+
+#[test]
+fn feeds_and_indexes_count_for_a_quota_but_decisions_do_not() {
+    let mut record = sample::tracked_record(false);
+    assert!(record.enable_transactions(TableId(3)));
+    let table = &record.tables[2];
+    let counted = |id| {
+        let held = TableStatus { table: id, live_keys: 1, tombstones: 0, bytes: 100 };
+        let status = |node| NodeStatus { tables: vec![held.clone()], ..sample::status(node, &[]) };
+        let answers = (1..=3).map(|node| (quoit_ring::NodeId(node), status(node))).collect();
+        TableSizes::of(&record, &answers).stored_bytes(&record, table)
+    };
+    assert_eq!(Vec::from_iter(table.hidden_tables().map(counted)), [300, 300, 0].map(Some));
 }

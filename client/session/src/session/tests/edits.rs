@@ -10,7 +10,7 @@ const CHOSEN: ChangeId = ChangeId { write: WriteId(1, 2), begun: HybridTime(u64:
 fn edit(id: Option<ChangeId>) -> Request {
     let edit =
         ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
-    let chosen = id.map(|id| ChosenId { id, is_repeated: false, may_be_made_again: false });
+    let chosen = id.map(|id| ChosenId { id, is_repeated: false, attempt: None });
     Request::new(EditKey::new(REGISTERS, key(), edit, chosen))
 }
 
@@ -49,4 +49,20 @@ fn only_an_edit_with_an_id_of_the_session_is_begun_again_after_a_conflict() {
     let first = sent(world.submit(edit(None)).1);
     let second = sent(world.answer(&first, failure(FailureCode::Conflict, false)));
     assert_ne!(id_in(&first).0.write, id_in(&second).0.write);
+}
+
+#[test]
+fn each_sending_of_a_call_has_a_greater_number_and_only_the_first_may_be_made_in_doubt() {
+    let mut world = World::connected(3);
+    let edit =
+        ItemEdit { condition: None, action: EditAction::Delete, returned: Default::default() };
+    let chosen = ChosenId { id: CHOSEN, is_repeated: true, attempt: Some(20) };
+    let first =
+        sent(world.submit(Request::new(EditKey::new(REGISTERS, key(), edit, Some(chosen)))).1);
+    let second = sent(world.lose(first.link));
+    let fields = [first, second].map(|sent| match sent.message {
+        ClientRequest::EditKey(edit) => (edit.attempt, edit.may_be_made_again),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(fields, [(Some(20), true), (Some(21), false)]);
 }

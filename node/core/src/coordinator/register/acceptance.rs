@@ -15,6 +15,7 @@ use super::super::ValueMissing;
 use super::compute::{Basis, Bookkeeping, EditReport, NextState, Outcome, Verdict};
 use super::{PerRequest, RegisterOperation, RegisterRequest, RegisterTask, Step, WaitingRequest};
 use crate::event::{StorageRequest, Tag};
+use crate::feed::publisher::full_outbox;
 use crate::messages::context;
 use crate::messages::operation::{Origin, Progress, not_done};
 use crate::messages::peer::{PeerAccept, wire_values};
@@ -25,6 +26,9 @@ use crate::shard::states_in_transit::may_be_overtaken;
 use crate::time::Instant;
 use crate::turn::expiry::{self, rules};
 use crate::turn::{Turn, relays};
+
+/// Number of open changes, or of rows of local indexes, beyond which an undecided state must be decided before it gets more.
+const UNDECIDED_MAX: usize = 48;
 
 /// What the outcomes of the requests still depend on.
 enum Missing {
@@ -56,11 +60,17 @@ impl RegisterOperation {
                           may have turned expiry off: try again, and see `quoit status`";
             return self.refuse_all(&not_done(FailureCode::Unavailable, reason), turn);
         }
+        self.is_settling =
+            latest.is_some_and(|latest| is_crowded(latest) && !self.is_decided(latest));
         let (outcomes, next) = match self.compute(latest, turn) {
+            Ok((_, Some(next))) if self.is_settling => {
+                self.requests.iter_mut().for_each(|waiting| waiting.outcome = None);
+                return self.send_state(next, turn, lent);
+            }
             Ok(computed) => computed,
             Err(Missing::Value) => return self.ask_for_value(turn, lent),
             Err(Missing::Promises) => return self.ask_for_promises(turn, lent),
-            Err(Missing::Agreement) => return self.wait_for_agreement(turn),
+            Err(Missing::Agreement) => return self.wait_for_promises(turn),
         };
         // The client begins such a change again. A plain write without promises would cut the list of changes once
         // more, so plain writes of this key take both steps for a while.
@@ -70,6 +80,7 @@ impl RegisterOperation {
         for (waiting, outcome) in self.requests.iter_mut().zip(outcomes) {
             waiting.outcome = Some(outcome);
         }
+        self.count_doubts(turn);
         if self.is_tracked {
             let value = next.as_ref().and_then(|next| next.value.as_ref());
             self.note_events(next.as_ref().map(|next| &next.set).or(latest), value);
@@ -151,11 +162,16 @@ impl RegisterOperation {
             doubts_expiries_after: table.and_then(|it| it.schema.as_ref()?.doubts_expiries_after()),
             is_in_force: &|epoch| epoch == self.epoch && rules::lease_ended(turn).is_none(),
             bookkeeping: tracked.map_or(Bookkeeping::None, |(record, table)| {
-                Bookkeeping::of(record, table, &self.key.sort)
+                Bookkeeping::of(record, table, &self.key.sort, turn.cluster)
             }),
             floor: self.greatest_floor(),
+            is_decided: latest.is_none_or(|latest| self.is_decided(latest)),
+            has_calls: self.has_calls(),
             value_bytes_max: turn.cluster.limits().value_bytes_max as usize,
         };
+        if self.is_settling {
+            return Ok((PerRequest::new(), Some(basis.compute(&[])?.next_state(&basis)?)));
+        }
         let mut computed = basis.compute(&self.requests)?;
         // To wait is right whether the intent is decided or not.
         let is_blocked = |outcome: &Outcome| outcome.verdict == Verdict::Blocked;
@@ -337,7 +353,7 @@ impl RegisterOperation {
         &self,
         request: &RegisterRequest,
         outcome: Outcome,
-        turn: &Turn<'_>,
+        turn: &mut Turn<'_>,
     ) -> ClientResponse {
         let Outcome { verdict, value, version, edit, reason, .. } = outcome;
         let is_done = match verdict {
@@ -357,14 +373,12 @@ impl RegisterOperation {
                 return not_done(FailureCode::Invalid, reason.unwrap_or_default()).into();
             }
             Verdict::OutboxFull => {
-                let reason = "the key is written faster than its events are published: try again later, and see the lag in \
-                              `quoit status`";
+                let failure = match self.lane(turn) {
+                    Some(lane) => full_outbox(lane, &self.events, turn),
+                    None => not_done(FailureCode::UnknownTable, "the table was dropped meanwhile"),
+                };
                 // An earlier attempt may still make the change, because no state lists this refusal.
-                return Failure {
-                    unknown: request.may_be_done,
-                    ..not_done(FailureCode::Overloaded, reason)
-                }
-                .into();
+                return Failure { unknown: request.may_be_done, ..failure }.into();
             }
             Verdict::Forgotten => {
                 let reason = "it is unknown whether an earlier attempt has made the change: the key \
@@ -408,6 +422,12 @@ impl RegisterOperation {
     }
 }
 
+/// Whether a state carries much for the undecided states before it.
+fn is_crowded(state: &SiblingSet) -> bool {
+    let extension = state.versions().last().and_then(|pair| pair.extension.as_ref());
+    state.open_count().max(extension.map_or(0, |it| it.rows.len())) > UNDECIDED_MAX
+}
+
 impl WaitingRequest {
     /// Whether the latest state does not tell any more if the change was made. Then the request does nothing.
     fn is_forgotten(&self) -> bool {
@@ -424,6 +444,9 @@ impl WaitingRequest {
         self.request.name = Some(name);
         self.request.tried_since.get_or_insert(made_at.previous());
         self.request.may_be_done = true;
+        if let RegisterTask::Edit(task) = &mut self.request.task {
+            task.may_be_made_again = false;
+        }
         self.made.push((ballot, outcome.clone()));
     }
 }

@@ -64,6 +64,14 @@ impl RegisterOperation {
             self.trouble = Some(format!("only {reachable} of {replicas} can be reached"));
             return self.give_up(turn, lent);
         }
+        if !self.end_fenced_attempts(&mut lent.register_keys.fences, turn) {
+            return Progress::Done;
+        }
+        if self.attempt > ATTEMPTS_MAX {
+            let reason =
+                "other nodes coordinate the same key, and have interrupted each attempt: try again";
+            return self.refuse_all(&not_done(FailureCode::Unavailable, reason), turn);
+        }
         if self.waits_for_blind_attempts(turn) {
             return Progress::Continue;
         }
@@ -81,22 +89,23 @@ impl RegisterOperation {
         turn.observer.counters.round_attempts += 1;
         // Promises hold for one ballot. The states that came with earlier promises may have been replaced since.
         self.promises.clear();
+        self.recollections.clear();
         self.values.clear();
         self.events.clear();
         self.incomplete.clear();
         self.older = HybridTime::ZERO;
         (self.is_other_record, self.has_lost_peer) = (false, false);
         (self.may_meet_intent, self.has_met_intent) = (false, false);
-        self.reserving = None;
+        (self.reserving, self.is_settling) = (None, false);
         // Without promises, a coordinator that has not learnt of a hold could store a commit or a manifest in its own replica.
         if obeying.is_some() {
             return self.ask_for_promises(turn, lent);
         }
-        if let Some(latest) = self.take_reserved(lent.register_keys) {
-            return self.carry_out(Some(&latest), turn, lent);
-        }
-        if self.is_blind() && !self.takes_two_steps(turn, lent.register_keys) {
-            return self.carry_out(None, turn, lent);
+        let reserved = self.take_reserved(lent.register_keys);
+        let needs_no_state = reserved.is_some()
+            || self.is_blind() && !self.takes_two_steps(turn, lent.register_keys);
+        if needs_no_state && self.may_skip_promises(&mut lent.register_keys.fences, turn) {
+            return self.carry_out(reserved.as_ref(), turn, lent);
         }
         self.ask_for_promises(turn, lent)
     }
@@ -125,6 +134,10 @@ impl RegisterOperation {
         match self.step {
             Step::Lease | Step::Pause | Step::Hold => Progress::Continue,
             Step::Promises if is_reached => self.on_majority_promised(turn, lent),
+            Step::Acceptance if is_reached && self.is_settling => {
+                self.settled = Some(self.ballot);
+                self.begin_attempt(turn, lent)
+            }
             Step::Acceptance if is_reached => self.answer_all(turn, lent.hints, lent.register_keys),
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
             // No majority can promise any more. But a rebuild needs only half of the replicas, so the round goes on
@@ -271,7 +284,8 @@ impl RegisterOperation {
 impl RegisterRequest {
     /// Refuses the request, and says whether its change may be done.
     pub(crate) fn refuse(&self, failure: &Failure, turn: &mut Turn<'_>) {
-        let unknown = self.may_be_done && self.task.may_change();
+        let is_decision = matches!(self.task, super::RegisterTask::Decide(_));
+        let unknown = self.may_be_done && (self.task.may_change() || is_decision);
         let consequence = match unknown {
             true => "the outcome is unknown: the change may be done, now or later",
             false => "nothing was changed",

@@ -2,7 +2,7 @@
 //!
 //! A plain write without an id is sent once, so it can always be blind. A plain edit may be sent again, to another node,
 //! while its first attempt is still on its way. If that attempt were blind and came late, it would make the edit a second
-//! time, and replace later writes. Two rules exclude that:
+//! time, and replace later writes. Calls have fences against that (see `calls`). For other edits, two rules exclude it:
 //!
 //! - The first attempt is blind only under a ballot within [`BLIND_MS`] of the edit's beginning. Later it searches the
 //!   key's list of changes, like any change.
@@ -71,7 +71,7 @@ impl WaitingRequest {
                 let is_early = |begun: HybridTime| ballot.time <= begun.plus_ms(BLIND_MS);
                 task.edit.is_plain()
                     && !request.may_be_done
-                    && request.tried_since.is_some_and(is_early)
+                    && (request.attempt.is_some() || request.tried_since.is_some_and(is_early))
             }
             RegisterTask::Change { .. }
             | RegisterTask::Read

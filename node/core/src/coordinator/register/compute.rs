@@ -1,10 +1,6 @@
 //! Computes the next state of a key: carries out the requests of a round, one after the other, on the latest state.
 //! Nothing is sent here. The outcomes hold once a majority of the replicas has accepted the new state.
 //!
-//! **Search.** A change may be a part of the latest state already, because it was tried before, here or by another node.
-//! Then it is not made again. States list the names of their latest changes for this purpose (see
-//! `quoit_storage::version`).
-//!
 //! **Expiry.** A round that finds an expired value deletes it. The clocks of the nodes differ a little, so another node
 //! might otherwise return the value after this one has reported it as absent.
 
@@ -12,6 +8,8 @@ mod decisions;
 mod edits;
 mod events;
 mod intents;
+mod rows;
+mod search;
 
 use std::sync::Arc;
 
@@ -21,8 +19,7 @@ use quoit_protocol::schema::ItemRules;
 use quoit_protocol::{Key, Sibling, value_checksum};
 use quoit_ring::{Epoch, HybridTime, Token, WallTime};
 use quoit_storage::version::{
-    Actor, ChangeFate, ChangeName, Content, Dot, Extension, OutOfLineValue, SiblingSet, Stamp,
-    Version,
+    ChangeName, Content, Dot, Extension, IndexRow, OutOfLineValue, SiblingSet, Stamp, Version,
 };
 
 pub(super) use self::edits::EditReport;
@@ -61,6 +58,10 @@ pub(super) struct Basis<'a> {
     pub(super) bookkeeping: Bookkeeping<'a>,
     /// The greatest floor of the replicas that have promised.
     pub(super) floor: HybridTime,
+    /// Whether a majority is known to have accepted the latest state.
+    pub(super) is_decided: bool,
+    /// Whether a request needs receipts.
+    pub(super) has_calls: bool,
     /// Maximum size of a value that an update computes.
     pub(super) value_bytes_max: usize,
 }
@@ -81,6 +82,8 @@ pub(super) struct Outcome {
     pub(super) reason: Option<Box<str>>,
     /// The further contents of the answer to the task of a transaction.
     pub(super) finding: Option<Box<Finding>>,
+    /// Whether the request was carried out although an earlier one may have made its change.
+    pub(super) is_in_doubt: bool,
 }
 
 /// How a request has ended.
@@ -130,6 +133,9 @@ pub(super) struct Computed {
     closes_tries: bool,
     /// Whether the next state is needed even if no request changes the key: for a rebuild or an upkeep, or after an expiry.
     is_due: bool,
+    /// See `rows`.
+    former_rows: Vec<IndexRow>,
+    has_surplus_rows: bool,
     /// One for each request.
     pub(super) outcomes: PerRequest<Outcome>,
 }
@@ -165,8 +171,11 @@ impl Basis<'_> {
             last_change: None,
             listed_since: HybridTime::ZERO,
             closes_tries: false,
+            former_rows: Vec::new(),
+            has_surplus_rows: false,
             outcomes: PerRequest::with_capacity(requests.len()),
         };
+        computed.take_former_rows(self);
         computed.expire(self);
         for (place, waiting) in requests.iter().enumerate() {
             let name = waiting.request.name;
@@ -176,9 +185,12 @@ impl Basis<'_> {
             let tried_since = same.iter().filter_map(|other| other.request.tried_since).min();
             let may_be_done = same.iter().any(|other| other.may_be_done());
             let first = requests[..place].iter().position(|other| is_same(&other));
+            let found = self.search(waiting, tried_since, may_be_done);
+            let is_in_doubt = found.as_ref().is_some_and(|it| it.verdict == Verdict::Forgotten)
+                && same.iter().all(|other| other.may_be_made_again());
             let outcome = if let Some(first) = first {
-                computed.outcomes[first].clone()
-            } else if let Some(outcome) = self.search(waiting, tried_since, may_be_done) {
+                Outcome { is_in_doubt: false, ..computed.outcomes[first].clone() }
+            } else if let Some(outcome) = found.filter(|_| !is_in_doubt) {
                 outcome
             } else if computed.is_blocked(&waiting.request.task, self) {
                 Outcome::of(Verdict::Blocked)
@@ -192,85 +204,19 @@ impl Basis<'_> {
                         && outcome.verdict != Verdict::OutboxFull
                 });
                 computed.names.extend(refused.map(|name| outcome.verdict.refusal_of(name)));
-                outcome
+                Outcome {
+                    is_in_doubt: is_in_doubt && outcome.verdict != Verdict::OutboxFull,
+                    ..outcome
+                }
             };
             computed.outcomes.push(outcome);
         }
         Ok(computed)
     }
 
-    /// The outcome of a request whose change is a part of the latest state already, or may be. `None` if the request is
-    /// to be carried out now.
-    fn search(
-        &self,
-        waiting: &WaitingRequest,
-        tried_since: Option<HybridTime>,
-        may_be_done: bool,
-    ) -> Option<Outcome> {
-        let (latest, name) = (self.latest?, waiting.request.name?);
-        if !waiting.request.task.may_change() {
-            return None;
-        }
-        // Two nodes may draw ballots of the same time. A blind write replaces an earlier change of its own time without
-        // listing it, and its list claims to go back to just before this time. So the list must go back a little
-        // further than the first attempt.
-        let begun = tried_since.unwrap_or_default().previous();
-        match latest.fate(name, begun) {
-            ChangeFate::Done(made_at) => Some(self.found(latest, waiting, made_at)),
-            // No other attempt can have a lower ballot than a blind one, and the latest state has a lower ballot.
-            ChangeFate::Unknown if !may_be_done && waiting.is_blind(self.ballot) => None,
-            ChangeFate::Unknown if waiting.may_be_made_again() => None,
-            // The list of changes does not go back far enough, so the change may be in the state. Carried out again,
-            // the change could take effect twice (invariant 25).
-            ChangeFate::Unknown if may_be_done => Some(Outcome::of(Verdict::Forgotten)),
-            ChangeFate::Unknown if tried_since.is_some() => Some(Outcome::of(Verdict::Outdated)),
-            ChangeFate::Unknown | ChangeFate::NotDone => None,
-        }
-    }
-
     /// Whether the stored expiry of a version has passed, but may follow from an attribute that had ended before.
     fn doubts_end_of(&self, version: &Version) -> bool {
         has_expired(version, self.judged_at) && rules::outlives(version, self.doubts_expiries_after)
-    }
-
-    /// Whether a node has refused this change before, because of what the key held then. The client may know that.
-    fn was_refused(&self, waiting: &WaitingRequest) -> bool {
-        let (Some(latest), Some(name)) = (self.latest, waiting.request.name) else { return false };
-        matches!(latest.fate(name.of_refusal(), HybridTime::ZERO), ChangeFate::Done(_))
-    }
-
-    /// The outcome of a change that was made under the ballot with this time.
-    fn found(&self, latest: &SiblingSet, waiting: &WaitingRequest, made_at: HybridTime) -> Outcome {
-        // This round knows the outcome if a state that it has sent is a part of the line. The time does not prove that:
-        // another node may have made the same change under a ballot of the same time, with another result.
-        let mut sent = waiting.made.iter().rev();
-        if let Some((_, outcome)) = sent.find(|(ballot, _)| latest.descends_from(*ballot)) {
-            return outcome.clone();
-        }
-        let adds =
-            matches!(waiting.request.task, RegisterTask::Change { action: Action::Add { .. }, .. });
-        // Without a stamp, the key still holds the result if the latest state was written under this ballot, and for this change
-        // alone. The state lists each change of a ballot, and the ballot itself.
-        let changes = latest.vector().entries().iter().filter(|(_, time)| *time == made_at).count();
-        let is_result = |version: &&Version| match &version.extension {
-            Some(extension) => extension.stamp.map(|stamp| stamp.change) == waiting.request.name,
-            None => version.dot.time == made_at && changes <= 2,
-        };
-        let present = latest.versions().last().filter(is_result).and_then(stamped);
-        let present = present.as_ref();
-        let edit = match &waiting.request.task {
-            RegisterTask::Edit(task) => Some(self.recall(task, present)),
-            _ => None,
-        };
-        let done = Outcome { made_at: Some(made_at), edit, ..Outcome::of(Verdict::Done) };
-        match present {
-            Some(version) => {
-                let value = if adds { sibling(version, None).unwrap_or_default() } else { None };
-                Outcome { version: Some(version.dot), value, ..done }
-            }
-            // The sum after an addition is not known any more. No node has drawn this dot, so the context fits no state.
-            None => Outcome { version: Some(Dot { time: made_at, actor: Actor(0) }), ..done },
-        }
     }
 }
 
@@ -284,6 +230,7 @@ impl Outcome {
             edit: None,
             reason: None,
             finding: None,
+            is_in_doubt: false,
         }
     }
 }
@@ -330,7 +277,13 @@ impl Computed {
             names => names,
         };
         let set = match basis.latest {
+            Some(latest) if basis.has_calls || latest.open_since().is_some() => {
+                latest.after_calls(version, names, basis.is_decided)
+            }
             Some(latest) => latest.after(version, names).with_base(self.listed_since),
+            None if basis.has_calls => SiblingSet::default()
+                .with_base(dot.time.previous())
+                .after_calls(version, names, true),
             None => SiblingSet::blind(version, names),
         };
         Ok(NextState { set, value })
@@ -354,7 +307,11 @@ impl Computed {
                 // The condition is true now, but the client may have been told that it was false. So the change must
                 // not be made.
                 if basis.was_refused(waiting) {
-                    return Ok(Outcome::of(Verdict::Forgotten));
+                    let still = match action {
+                        Action::Add { amount, .. } => self.sum(*amount, basis).err(),
+                        Action::Write(_) | Action::Keep => None,
+                    };
+                    return Ok(Outcome::of(still.unwrap_or(Verdict::Forgotten)));
                 }
                 match action {
                     Action::Write(value) => Ok(self.write(value, waiting, basis)),
@@ -433,6 +390,11 @@ impl Computed {
         self.replace(version, new.out_of_line.clone(), waiting, basis)
     }
 
+    fn sum(&self, amount: i64, basis: &Basis<'_>) -> Result<i64, Verdict> {
+        let number = self.live(basis).map_or(Some(0), |version| number_of(&version.content));
+        number.ok_or(Verdict::NotNumber)?.checked_add(amount).ok_or(Verdict::SumTooLarge)
+    }
+
     /// Adds a number. The sum expires when the old number would have expired.
     fn add(
         &mut self,
@@ -441,15 +403,13 @@ impl Computed {
         waiting: &WaitingRequest,
         basis: &Basis<'_>,
     ) -> Outcome {
-        let (number, expires) = match self.live(basis) {
-            Some(version) => match number_of(&version.content) {
-                Some(number) => (number, version.expires),
-                None => return Outcome::of(Verdict::NotNumber),
-            },
-            None => (0, ttl_ms.and_then(|ttl_ms| (basis.expires)(ValueExpiry::AfterMs(ttl_ms)))),
+        let sum = match self.sum(amount, basis) {
+            Ok(sum) => sum,
+            Err(verdict) => return Outcome::of(verdict),
         };
-        let Some(sum) = number.checked_add(amount) else {
-            return Outcome::of(Verdict::SumTooLarge);
+        let expires = match self.live(basis) {
+            Some(version) => version.expires,
+            None => ttl_ms.and_then(|ttl_ms| (basis.expires)(ValueExpiry::AfterMs(ttl_ms))),
         };
         let bytes = Bytes::from(sum.to_string());
         let checksum = value_checksum(basis.token, &bytes);

@@ -35,7 +35,7 @@ impl RegisterOperation {
     ) -> Progress {
         self.step = Step::Promises;
         let mut spared = lent.register_keys.in_transit.receivers(&self.stored_key, turn.instant());
-        if self.attempt > 1 || self.is_rebuild() {
+        if self.attempt > 1 || self.is_rebuild() || self.has_repeated_call() {
             spared.clear();
         }
         self.ask_unasked(&spared, turn);
@@ -59,6 +59,7 @@ impl RegisterOperation {
                 key: self.key.clone(),
                 ballot: (self.ballot.time, self.ballot.actor.0),
                 with_values: self.wants_values || (needs_value && node == turn.own()),
+                calls: self.asked_calls(node, turn),
             };
             turn.ask(node, self.id.request(self.slot(node)), ReplicaRequest::Promise(promise));
         }
@@ -102,7 +103,7 @@ impl RegisterOperation {
     }
 
     /// Waits for further promises. Each answer leads back to [`RegisterOperation::on_majority_promised`].
-    pub(super) fn wait_for_agreement(&mut self, turn: &Turn<'_>) -> Progress {
+    pub(super) fn wait_for_promises(&mut self, turn: &Turn<'_>) -> Progress {
         // A majority has promised, so no refusal of another replica calls for a new attempt.
         self.wake_at = None;
         self.begin_patience(turn);
@@ -200,7 +201,16 @@ impl RegisterOperation {
             self.wait_for(&intent, |_| true, turn, lent.register_keys);
             return Progress::Done;
         }
-        self.carry_out(Some(&latest), turn, lent)
+        self.judge_calls(&latest, turn, lent)
+            .unwrap_or_else(|| self.carry_out(Some(&latest), turn, lent))
+    }
+
+    /// Whether a majority is known to have accepted the latest state.
+    pub(super) fn is_decided(&self, latest: &SiblingSet) -> bool {
+        let holders = self.promises.iter().filter(|(.., set)| set.ballot() == latest.ballot());
+        self.continues_from_memory()
+            || latest.ballot().is_none_or(|ballot| self.settled == Some(ballot))
+            || self.tally.can_reach(holders.map(|(node, ..)| *node))
     }
 
     pub(super) fn greatest_floor(&self) -> HybridTime {

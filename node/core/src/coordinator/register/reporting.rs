@@ -5,6 +5,7 @@ use quoit_storage::version::{Actor, OutOfLineValue, SiblingSet};
 use super::compute::{Outcome, Verdict};
 use super::{RegisterOperation, RegisterRequest, RegisterTask, Upkeep};
 use crate::feed::outbox::{events_of, first_events};
+use crate::messages::lane::LaneId;
 use crate::messages::tasks::{LaneEvent, Offer, TaskDone};
 use crate::messages::transactions::Finding;
 use crate::turn::Turn;
@@ -69,6 +70,12 @@ impl RegisterOperation {
         }
     }
 
+    /// The lane of the key, if its table has any.
+    pub(super) fn lane(&self, turn: &Turn<'_>) -> Option<LaneId> {
+        let lanes = self.table(turn)?.tracking.as_ref()?.lanes;
+        Some(LaneId { table: self.routing.table, lane: lanes.lane_of(self.stored_key.token()) })
+    }
+
     /// Tells the publisher of the key's lane that the key has events, unless an answer to the publisher does.
     pub(super) fn offer_events(&self, turn: &mut Turn<'_>) {
         let Some(first) = self.events.first() else { return };
@@ -77,19 +84,11 @@ impl RegisterOperation {
         {
             return;
         }
-        let Some(tracking) = self.table(turn).and_then(|table| table.tracking.as_ref()) else {
-            return;
-        };
+        let Some(LaneId { table, lane }) = self.lane(turn) else { return };
         // Earlier events were offered before. Their trim returns the later ones, so a busy key sends each event once.
         let is_new = self.first_sent.is_some_and(|sent| sent <= first.made_at());
         let fits = first_events(&self.events, UNASKED_BYTES_MAX).len() == self.events.len();
         let events: Vec<LaneEvent> = if is_new && fits { self.events.clone() } else { Vec::new() };
-        let lane = tracking.lanes.lane_of(self.stored_key.token());
-        turn.outbox.offer(Offer {
-            table: self.routing.table,
-            lane,
-            key: Some(self.key.clone()),
-            events,
-        });
+        turn.outbox.offer(Offer { table, lane, key: Some(self.key.clone()), events });
     }
 }

@@ -5,7 +5,7 @@ use quoit_protocol::edit::ItemEdit;
 use quoit_ring::{Epoch, HybridTime};
 use quoit_storage::version::{ChangeName, Content, Dot, EventId, Try};
 
-use super::BlindWindow;
+use super::{Attempt, BlindWindow};
 use crate::messages::operation::Origin;
 use crate::time::Instant;
 use crate::turn::expiry::ValueExpiry;
@@ -18,11 +18,15 @@ pub(crate) struct RegisterRequest {
     pub(crate) deadline: Instant,
     /// The name under which the states of the key list this change; `None` if the client has not given it an id.
     pub(crate) name: Option<ChangeName>,
+    /// Set if the request is a call with receipts and fences.
+    pub(crate) attempt: Option<Attempt>,
     /// A time before all ballots under which the change was tried, by any node. `None` if the client has not named one,
     /// and no attempt has sent the change.
     pub(crate) tried_since: Option<HybridTime>,
     /// Whether an earlier attempt may have made the change, or may still make it.
     pub(crate) may_be_done: bool,
+    /// Whether a round has counted the call as in doubt. After a wait for an intent, another round has the same request.
+    pub(crate) is_counted: bool,
     /// Whether the request is the task of a background job, which is answered by `TaskDone`.
     pub(crate) is_task: bool,
     pub(crate) task: RegisterTask,
@@ -35,8 +39,10 @@ impl RegisterRequest {
             origin,
             deadline,
             name: None,
+            attempt: None,
             tried_since: None,
             may_be_done: false,
+            is_counted: false,
             is_task: false,
             task,
         }
@@ -110,7 +116,7 @@ pub(crate) struct EditTask {
     pub(crate) item_bytes: u32,
     /// What a repeated plain edit waits for; `None` for other edits.
     pub(crate) blind_window: Option<BlindWindow>,
-    /// Whether the edit is made if the key's list of changes is too short to tell whether it was made before.
+    /// Whether the edit is made if nothing tells whether it was made before.
     pub(crate) may_be_made_again: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The keys of a lane that wait for a batch, and what the publisher knows of their outboxes.
 //!
-//! Invariant: the events that [`Backlog::take_batch`] returns for a key are its oldest ones that no batch has had, as long as the
+//! Invariant: the events that [`Backlog::take_batch`] returns for a key are its oldest ones that no batch has trimmed, as long as the
 //! lane's state is the one that the publisher knows. There are two ways to be sure of that:
 //!
 //! - The publisher has **read** the outbox after the trims of all batches with this key.
@@ -14,6 +14,7 @@ use quoit_ring::tracking::Tracking;
 use quoit_ring::{Epoch, HybridTime};
 
 use super::batch::{BATCH_BYTES_MAX, Room};
+use super::parking::Parked;
 use crate::messages::lane::LaneState;
 use crate::messages::tasks::{LaneEvent, TaskDone, WireEventId};
 
@@ -117,20 +118,34 @@ impl Backlog {
     }
 
     /// Takes the events of the batch after `state`, from the keys that have waited longest. It has none that are later than
-    /// `epoch`: this node would not know all feeds and indexes that they belong to.
+    /// `epoch`: this node would not know all feeds and indexes that they belong to. It ends the events of a key before the first one that
+    /// `is_stuck`, and forgets a key without any others: the due job reports it again.
     pub(super) fn take_batch(
         &mut self,
         state: &LaneState,
         tracking: &Tracking,
         epoch: Epoch,
+        parked: &Parked,
+        mut is_stuck: impl FnMut(&LaneEvent) -> bool,
     ) -> Vec<LaneEvent> {
         self.sort_out();
         let (mut batch, mut room) = (Vec::new(), Room::after(state, tracking));
         let mut keys = Vec::new();
         for (key, known) in self.ready.entries.values() {
-            let fits = |event: &&LaneEvent| event.epoch <= epoch && room.take(event);
+            let known = &known.events[..known.events.partition_point(|it| it.epoch <= epoch)];
+            let events = &known[..known.iter().position(&mut is_stuck).unwrap_or(known.len())];
+            if !parked.admits(events) {
+                keys.extend((!known.is_empty()).then(|| key.clone()));
+                continue;
+            }
             let before = batch.len();
-            batch.extend(known.events.iter().take_while(fits).cloned());
+            for event in events {
+                let must_follow = batch.len() > before && parked.has(event);
+                if !room.take(event) && !must_follow {
+                    break;
+                }
+                batch.push(event.clone());
+            }
             keys.extend((batch.len() > before).then(|| key.clone()));
             if room.is_full() {
                 break;

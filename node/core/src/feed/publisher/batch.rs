@@ -3,6 +3,7 @@
 use quoit_ring::HybridTime;
 use quoit_ring::tracking::{Feed, Tracking};
 
+use super::parking::Parked;
 use crate::messages::handshake::RULES_SINCE;
 use crate::messages::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
 use crate::messages::tasks::LaneEvent;
@@ -55,12 +56,14 @@ impl Room {
 pub(super) fn next_state(
     last: &LaneState,
     events: Vec<LaneEvent>,
+    parked: &Parked,
     tracking: &Tracking,
     turn: &Turn<'_>,
 ) -> LaneState {
     let feed = tracking.feed();
-    let has_number =
-        |it: &LaneEvent| !it.is_refresh && feed.is_some_and(|feed| feed.applies_to(it.epoch));
+    let has_number = |it: &LaneEvent| {
+        !it.is_refresh && !parked.has(it) && feed.is_some_and(|feed| feed.applies_to(it.epoch))
+    };
     let numbered: Vec<bool> = events.iter().map(has_number).collect();
     let count = numbered.iter().filter(|has_number| **has_number).count() as u64;
     let feed: Option<&Feed> = feed.filter(|_| count > 0);
@@ -77,6 +80,7 @@ pub(super) fn next_state(
         expires: last.expires,
         cuts: last.cuts.iter().copied().filter(|cut| Some(cut.feed) >= oldest).collect(),
         feed: feed.map(|feed| feed.id),
+        parked: parked.0.clone().into_iter().collect(),
         events: events.into_iter().zip(numbered).collect(),
     };
     if let Some(feed) = feed {

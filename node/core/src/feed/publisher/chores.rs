@@ -1,7 +1,7 @@
 //! What must be done with a batch before the next one replaces it: store it, write its entries in the global indexes, and trim
 //! its events from their outboxes. Every publisher derives the same chores from a batch, and each may be done many times.
 //!
-//! The trims begin after the last entry is written. So the indexes have caught up with a key whose outbox is empty.
+//! The trim of a key begins after its last entry is written. So the indexes have caught up with a key whose outbox is empty.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,16 @@ use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, WireEventId};
 
 /// The value of an entry, and when its item expires. The entry expires then too, so queries need not wait for the event.
 type EntryValue = (Bytes, Option<HybridTime>);
+/// The writes to entries, by their indexes and keys.
+type Entries = BTreeMap<(TableId, Key), Option<EntryValue>>;
 
 /// A piece of the work on a batch.
 #[derive(Debug, Clone)]
 pub(super) enum Chore {
     /// Store the events that have numbers.
     Store { feed: FeedId, last: u64, value: Bytes, expires: HybridTime },
-    /// Write an entry of the index with this id or, without a value, delete it.
-    Entry(TableId, Key, Option<EntryValue>),
+    /// Write an entry of the index with this id or, without a value, delete it. The last key is that of the item.
+    Entry(TableId, Key, Option<EntryValue>, Key),
     /// Remove the events of a key up to this one.
     Trim(Key, WireEventId),
     /// Clear the flags of a key in a `latest` or `siblings` table.
@@ -38,8 +40,8 @@ pub(super) struct Chores {
     waiting: Vec<Chore>,
     /// The chores that wait for the next takeover.
     failed: Vec<Chore>,
-    /// Number of entries that are not written, whether they wait, run or have failed.
-    entries: usize,
+    /// The trims that wait for entries, each with the number of these.
+    held: BTreeMap<Key, (WireEventId, usize)>,
 }
 
 impl Chore {
@@ -60,7 +62,7 @@ impl Chore {
                 };
                 (log, lane.batch_key(feed, last), task)
             }
-            Self::Entry(index, key, value) => {
+            Self::Entry(index, key, value, _) => {
                 let (value, expires) = value.unzip();
                 let condition = PutCondition::Before(date);
                 (index, key, KeyTask::Put { value, expires: expires.flatten(), condition })
@@ -69,24 +71,32 @@ impl Chore {
             Self::Clear(key, published) => (lane.table, key, KeyTask::Clear(published)),
         }
     }
-
-    fn is_entry(&self) -> bool {
-        matches!(self, Self::Entry(..))
-    }
 }
 
 impl Chores {
     /// The chores of the batch in a lane's state.
     pub(super) fn of(state: &LaneState, table: &Table, ring_key: RingKey) -> Self {
-        let (mut trims, mut entries) = (BTreeMap::new(), BTreeMap::new());
-        let mut clears = Vec::new();
+        let mut keys: BTreeMap<&Key, (WireEventId, Entries)> = BTreeMap::new();
+        let (mut waiting, mut held) = (Vec::new(), BTreeMap::new());
         for (event, _) in &state.events {
             if let Some(published) = &event.published {
-                clears.push(Chore::Clear(event.event.key.clone(), published.clone()));
+                waiting.push(Chore::Clear(event.event.key.clone(), published.clone()));
                 continue;
             }
-            trims.insert(event.event.key.clone(), event.id);
-            note_entries(event, table, ring_key, &mut entries);
+            let (last, entries) =
+                keys.entry(&event.event.key).or_insert((event.id, Entries::new()));
+            *last = event.id;
+            note_entries(event, table, ring_key, entries);
+        }
+        for (item, (last, entries)) in keys {
+            match entries.len() {
+                0 => waiting.push(Chore::Trim(item.clone(), last)),
+                count => _ = held.insert(item.clone(), (last, count)),
+            }
+            let entries = entries.into_iter();
+            waiting.extend(
+                entries.map(|((index, key), value)| Chore::Entry(index, key, value, item.clone())),
+            );
         }
         let store = state.numbered().map(|(feed, batch)| Chore::Store {
             feed,
@@ -94,45 +104,53 @@ impl Chores {
             value: batch.encode(),
             expires: state.expires,
         });
-        let trims = trims.into_iter().map(|(key, last)| Chore::Trim(key, last));
-        let count = entries.len();
-        let entries =
-            entries.into_iter().map(|((index, key), value)| Chore::Entry(index, key, value));
-        Self {
-            waiting: trims.chain(clears).chain(entries).chain(store).collect(),
-            failed: Vec::new(),
-            entries: count,
-        }
+        waiting.extend(store);
+        Self { waiting, failed: Vec::new(), held }
     }
 
     /// Whether entries of an index are left.
     pub(super) fn has_entries(&self) -> bool {
-        self.entries > 0
+        !self.held.is_empty()
     }
 
     /// Begins the work, or begins it again with the chores that have failed. None is running. The entries of an index that
     /// `table` has dropped count as written.
     pub(super) fn begin(&mut self, table: &Table) {
         self.waiting.append(&mut self.failed);
-        self.waiting.retain(|chore| match chore {
-            Chore::Entry(id, ..) => table.indexes().iter().any(|index| index.id == *id),
-            Chore::Store { .. } | Chore::Trim(..) | Chore::Clear(..) => true,
-        });
-        self.waiting.sort_by_key(|chore| !matches!(chore, Chore::Trim(..)));
-        self.entries = self.waiting.iter().filter(|chore| chore.is_entry()).count();
+        let is_dropped = |chore: &mut Chore| matches!(chore, Chore::Entry(id, ..) if table.indexes().iter().all(|it| it.id != *id));
+        let dropped: Vec<Chore> = self.waiting.extract_if(.., is_dropped).collect();
+        dropped.iter().for_each(|chore| self.on_answer(chore, true));
     }
 
-    /// The next chore; `None` if none waits, or if only trims do and an entry is not written yet.
     pub(super) fn next(&mut self) -> Option<Chore> {
-        let has_entries = self.has_entries();
-        self.waiting.pop_if(|chore| !(has_entries && matches!(chore, Chore::Trim(..))))
+        self.waiting.pop()
     }
 
     pub(super) fn on_answer(&mut self, chore: &Chore, is_done: bool) {
-        match is_done {
-            true => self.entries -= usize::from(chore.is_entry()),
-            false => self.failed.push(chore.clone()),
+        if !is_done {
+            self.failed.push(chore.clone());
+        } else if let Chore::Entry(.., item) = chore {
+            let (last, left) = self.held.get_mut(item).expect("each entry holds a trim");
+            *left -= 1;
+            if *left == 0 {
+                self.waiting.push(Chore::Trim(item.clone(), *last));
+                self.held.remove(item);
+            }
         }
+    }
+
+    pub(super) fn failed(&self) -> &[Chore] {
+        &self.failed
+    }
+
+    /// Gives up the chores that have failed. Returns the keys that are not trimmed, with their last events. A flag that stays only
+    /// repeats its event.
+    pub(super) fn give_up(&mut self) -> impl Iterator<Item = (Key, WireEventId)> {
+        let failed = self.failed.drain(..).filter_map(|chore| match chore {
+            Chore::Trim(key, last) => Some((key, last)),
+            Chore::Store { .. } | Chore::Entry(..) | Chore::Clear(..) => None,
+        });
+        failed.chain(std::mem::take(&mut self.held).into_iter().map(|(key, (last, _))| (key, last)))
     }
 
     /// Whether no chore waits or has failed.
@@ -142,11 +160,11 @@ impl Chores {
 }
 
 /// Notes what an event does to the global indexes. Of the writes to one entry, only the last one stays.
-fn note_entries(
+pub(super) fn note_entries(
     event: &LaneEvent,
     table: &Table,
     ring_key: RingKey,
-    entries: &mut BTreeMap<(TableId, Key), Option<EntryValue>>,
+    entries: &mut Entries,
 ) {
     let follows = |index: &&Index| {
         // An active index has the entry of a value that stays.

@@ -7,7 +7,7 @@
 //! 4. **Append.** Replace the lane's state by the next batch, if it still has the stamp that this publisher knows. Go to step 2.
 //!
 //! After a failure, the publisher pauses and begins with step 1. No event is numbered twice: step 3 begins after all earlier
-//! batches are trimmed, and step 4 fails if another batch came between.
+//! batches are trimmed or their keys parked (see `parking`), and step 4 fails if another batch came between.
 //!
 //! A step ends only when all its tasks are answered, so every answer belongs to the present step.
 
@@ -15,14 +15,17 @@ use std::sync::Arc;
 
 use quoit_protocol::Key;
 use quoit_ring::tracking::Tracking;
-use quoit_ring::{ClusterRecord, Table, TableId};
+use quoit_ring::{ClusterRecord, HybridTime, Table, TableId};
 
 use super::Tasks;
 use super::backlog::Backlog;
 use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
+use super::parking::{Parked, outage_of_entries};
+use crate::messages::handshake::RULES_SINCE;
 use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
+use crate::observer::stalls::Stall;
 use crate::random::Random;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -40,6 +43,10 @@ const IDLE_MS: u64 = 60_000;
 const PAUSE_MS_MAX: u64 = 2_000;
 /// Number of failures in a row after which a publisher ends. The due job then offers the lane again, perhaps to another node.
 const FAILURES_MAX: u32 = 12;
+/// Number of failures in a row after which keys are parked although their replicas can be reached. Their disks may be full.
+const PARKING_FAILURES: u32 = 3;
+/// How often the outboxes of parked keys are read at most without a report, in milliseconds.
+const PARKED_MS: u64 = 10_000;
 
 /// The publisher of one lane.
 pub(super) struct Publisher {
@@ -50,6 +57,9 @@ pub(super) struct Publisher {
     /// What is left to do for the batch of `state`; `None` until the state was read.
     chores: Option<Chores>,
     backlog: Backlog,
+    parked: Parked,
+    /// When the outboxes of the parked keys are read next.
+    look_at: Instant,
     /// Number of unanswered tasks.
     open: usize,
     wake_at: Option<Instant>,
@@ -118,6 +128,8 @@ impl Publisher {
             stamp: None,
             chores: None,
             backlog,
+            parked: Parked::default(),
+            look_at: now,
             open: 0,
             wake_at: None,
             began: now,
@@ -191,6 +203,7 @@ impl Publisher {
                     chores.on_answer(&chore, done.is_some());
                 }
                 if let (Chore::Trim(key, _) | Chore::Clear(key, _), Some(done)) = (chore, done) {
+                    self.parked.0.remove(&key);
                     self.backlog.on_read(key, done);
                 }
                 self.finish(around);
@@ -198,6 +211,7 @@ impl Publisher {
             Purpose::Collect(key) => {
                 // A key that cannot be read must not stop the others. It stays due, and is reported again.
                 if let Some(done) = done {
+                    self.parked.on_collected(&key, &done);
                     self.backlog.on_read(key, done);
                 }
                 // The first reads of a step begin in any case, so offered events cannot starve the other keys.
@@ -239,7 +253,7 @@ impl Publisher {
 
     fn adopt(&mut self, state: Arc<LaneState>, around: &Surroundings<'_, '_>) {
         self.chores = Some(Chores::of(&state, around.table, around.record.ring_key));
-        self.state = state;
+        (self.parked, self.state) = (Parked::of(&state), state);
     }
 
     fn write(&mut self, state: Arc<LaneState>, around: &mut Surroundings<'_, '_>) {
@@ -291,14 +305,43 @@ impl Publisher {
             let task = chore.task(around.lane, around.tracking.log, date);
             self.ask(Purpose::Chore(chore), task, around);
         }
-        match self.chores.as_ref().is_some_and(Chores::is_finished) {
-            _ if self.open > 0 => {}
+        if self.open > 0 {
+            return;
+        }
+        match self.chores.as_ref().is_some_and(Chores::is_finished) || self.park(around) {
             true => self.begin_collecting(around),
             false => self.pause(around),
         }
     }
 
+    /// Parks the keys whose chores have failed, unless another try is likely to succeed. Returns whether that finishes the batch.
+    fn park(&mut self, around: &mut Surroundings<'_, '_>) -> bool {
+        let Some(chores) = &mut self.chores else { return false };
+        let mut is_outage = true;
+        for chore in chores.failed() {
+            let (table, key, _) = chore.task(around.lane, around.tracking.log, HybridTime::ZERO);
+            if let Chore::Store { .. } = chore {
+                // Readers would find a gap.
+                Stall::Lane.find(around.lane.table, (table, &key.partition), around.turn);
+                return false;
+            }
+            is_outage &= around.turn.cluster.outage(table, &key.partition).is_some();
+        }
+        // A node of an earlier release cannot decode the next state.
+        let may_park = self.parked.has_room() && around.turn.cluster.has_none_before(RULES_SINCE);
+        let parks = may_park && (is_outage || self.failures >= PARKING_FAILURES);
+        if parks {
+            self.parked.0.extend(chores.give_up());
+        }
+        parks
+    }
+
     fn begin_collecting(&mut self, around: &mut Surroundings<'_, '_>) {
+        // No due list reports a parked key whose trim has taken effect after all.
+        if self.look_at <= around.turn.instant() {
+            self.look_at = around.turn.instant().plus_ms(PARKED_MS);
+            self.parked.0.keys().for_each(|key| self.backlog.on_offer(key.clone(), Vec::new()));
+        }
         // Keys that are reported from now on wait for the next batch, so a stream of reports cannot delay this one.
         (self.step, self.wake_at) = (Step::Collecting(self.backlog.sort_out()), None);
         self.collect(around);
@@ -319,7 +362,12 @@ impl Publisher {
         if self.open > 0 {
             return;
         }
-        let events = self.backlog.take_batch(&self.state, around.tracking, around.record.epoch);
+        let (epoch, misses_member) = (around.record.epoch, around.turn.cluster.misses_member());
+        let is_stuck = |event: &LaneEvent| {
+            misses_member && outage_of_entries(around.lane, event, around.turn).is_some()
+        };
+        let events =
+            self.backlog.take_batch(&self.state, around.tracking, epoch, &self.parked, is_stuck);
         if !events.is_empty() {
             self.append(events, around);
         } else if self.backlog.has_unread() && self.backlog.event_bytes() < BATCH_BYTES_MAX {
@@ -334,7 +382,7 @@ impl Publisher {
     }
 
     fn append(&mut self, events: Vec<LaneEvent>, around: &mut Surroundings<'_, '_>) {
-        let state = next_state(&self.state, events, around.tracking, around.turn);
+        let state = next_state(&self.state, events, &self.parked, around.tracking, around.turn);
         self.write(Arc::new(state), around);
     }
 
@@ -344,6 +392,8 @@ impl Publisher {
         let now = around.turn.instant();
         let taken_ms = now.ms_since(self.began).max(1);
         self.failures += 1;
+        let state = (around.tracking.log, &around.lane.state_key().partition);
+        Stall::Lane.find(around.lane.table, state, around.turn);
         around.turn.observer.counters.publisher_failures += 1;
         let longest_ms = (taken_ms << self.failures).min(PAUSE_MS_MAX.max(2 * taken_ms));
         self.wake_at = Some(now.plus_ms(1 + around.random.below(longest_ms)));

@@ -46,6 +46,8 @@ pub(super) struct Progress {
     /// The refilling owners that have compared a placement under this configuration number. A refusal does not show as much: its
     /// sender may be starting, with intact data and an earlier record.
     compared_distrusted: BTreeSet<(Placement, NodeId)>,
+    /// The owners that have got all that this node has copied in the present joint configuration.
+    shared: BTreeSet<(Placement, NodeId)>,
     /// Whether an operator has accepted that nobody has more data than the owners that are not dead.
     pub(super) is_loss_accepted: bool,
     /// The joint configuration for which the source coordinates no writes any more, or cannot be waited for.
@@ -81,6 +83,7 @@ impl Progress {
             is_trusting: false,
             refilling: BTreeSet::new(),
             compared_distrusted: BTreeSet::new(),
+            shared: BTreeSet::new(),
             is_loss_accepted: false,
             taken_over: None,
             take_over_since: None,
@@ -127,6 +130,7 @@ impl Progress {
     fn begin_again(&mut self, now: Instant) {
         self.refilling.clear();
         self.compared_distrusted.clear();
+        self.shared.clear();
         self.take_over_since = None;
         self.asked = None;
         self.next_at = now;
@@ -182,6 +186,14 @@ impl Progress {
             self.pass = None;
             return self.wait(None, again_ms, now);
         };
+        if ended.purpose == Purpose::Share {
+            let is_current = ended.configuration == self.running.configuration;
+            if is_current && result.is_scattered && result.is_trusted {
+                self.shared.insert((placement, peer));
+                return;
+            }
+            return self.wait(None, again_ms, now);
+        }
         // The peer has garbage-collected deletions up to its floor. With a lower floor, this node would accept a
         // deleted item that arrives late (invariant 14). So the copy counts only if this node had the peer's floor.
         let has_floor = result.catches_up_to.is_none();
@@ -250,11 +262,16 @@ impl Progress {
         record: &ClusterRecord,
         turn: &Turn<'_>,
         floors: &RaisedFloors,
-    ) -> Vec<TransferId> {
+    ) -> Vec<(TransferId, Purpose)> {
         if !self.may_go_on(turn, floors) {
             return Vec::new();
         }
         let vnode = self.running.vnode;
+        if self.has_gathered(record) {
+            let due =
+                self.to_share(record).filter(|id| turn.cluster.liveness.is_connected(id.peer));
+            return due.map(|id| (id, Purpose::Share)).collect();
+        }
         let mut ids = Vec::new();
         for placement in self.copied_kinds(record) {
             let peers: Vec<NodeId> = match self.living_source(record) {
@@ -264,13 +281,47 @@ impl Progress {
             let lacking = peers.into_iter().filter(|peer| {
                 !self.has_merged(*peer, placement) && turn.cluster.liveness.is_connected(*peer)
             });
-            ids.extend(lacking.map(|peer| TransferId { vnode, placement, peer }));
+            ids.extend(
+                lacking.map(|peer| (TransferId { vnode, placement, peer }, Purpose::Complete)),
+            );
         }
         ids
     }
 
-    /// Whether everything that the new owner needs is durable here, under the present configuration number.
+    /// Whether the store may trust the copy.
     pub(super) fn is_complete(&self, record: &ClusterRecord) -> bool {
+        self.has_gathered(record) && self.to_share(record).next().is_none()
+    }
+
+    /// The transfers that a dead owner makes necessary which keeps its seat.
+    ///
+    /// A cancelled removal brings back its states of `register` tables. One of them may be later than a state that this node has copied
+    /// from a minority, and computed without it. So the copy must not give that state a majority. Some living owner has promised the
+    /// later ballot: it refuses the copied state, and has a round replace both.
+    fn to_share(&self, record: &ClusterRecord) -> impl Iterator<Item = TransferId> {
+        let vnode = self.running.vnode;
+        let placements = self.copied_kinds(record).into_iter().filter(move |placement| {
+            !self.is_loss_accepted
+                && has_registers(record, *placement)
+                && self.dead_neighbour(record, *placement).is_some()
+        });
+        let all = placements.flat_map(move |placement| {
+            record.primaries(vnode, placement).map(move |peer| TransferId {
+                vnode,
+                placement,
+                peer,
+            })
+        });
+        all.filter(|id| !record.is_dead(id.peer) && !self.shared.contains(&(id.placement, id.peer)))
+    }
+
+    /// An owner that was declared dead, and whose seat this move does not take.
+    fn dead_neighbour(&self, record: &ClusterRecord, placement: Placement) -> Option<NodeId> {
+        self.others(record, placement).find(|owner| record.is_dead(*owner))
+    }
+
+    /// Whether everything that the new owner needs is durable here, under the present configuration number.
+    fn has_gathered(&self, record: &ClusterRecord) -> bool {
         if self.living_source(record).is_some() {
             return self.kinds(record).all(|placement| {
                 self.needed(record, placement).all(|peer| self.has_merged(peer, placement))
@@ -325,7 +376,9 @@ impl Progress {
             };
             let rule =
                 after_all.as_ref().filter(|_| self.others(record, placement).all(is_compared));
-            rule.unwrap_or(&required).is_met(record, vnode, placement, learner, source, &is_merged)
+            // No move takes the seat of a dead member whose datacenter leaves. A new seat does without it, as its successor would.
+            let lost = source.or_else(|| self.dead_neighbour(record, placement));
+            rule.unwrap_or(&required).is_met(record, vnode, placement, learner, lost, &is_merged)
         })
     }
 
@@ -336,10 +389,7 @@ impl Progress {
     /// another owner has a later one that was computed without it. So the latest state of all owners is needed. None of
     /// them accepts more states of earlier rounds, because each follows the joint configuration when its data is copied.
     fn needed(&self, record: &ClusterRecord, placement: Placement) -> impl Iterator<Item = NodeId> {
-        let is_register = |table: &Table| {
-            table.options.policy == ConflictPolicy::Register && table.placement() == placement
-        };
-        let needs_all = record.tables.iter().any(is_register);
+        let needs_all = has_registers(record, placement);
         let others = self.others(record, placement);
         let others = others.filter(move |node| needs_all && !record.is_dead(*node));
         self.running.source.into_iter().chain(others)
@@ -362,4 +412,9 @@ impl Progress {
         // A handover holds for one joint configuration. After an abandoned one, the source coordinates writes again.
         self.running.is_joint && self.taken_over == Some(self.running.configuration)
     }
+}
+
+fn has_registers(record: &ClusterRecord, placement: Placement) -> bool {
+    let mut tables = record.tables.iter();
+    tables.any(|it| it.options.policy == ConflictPolicy::Register && it.placement() == placement)
 }

@@ -207,10 +207,13 @@ fn with_register_tables_the_data_of_all_living_owners_is_needed() {
         node.bench.follow(with_registers(JOINT));
         let mut owners = vec![SOURCE, NodeId(1), NodeId(2)];
         owners.truncate(if is_dead { 2 } else { 3 });
-        for owner in owners {
-            node.advance();
-            assert!(!node.is_trusting());
-            node.copied(Purpose::Complete, owner, 5, WHOLE);
+        // Beside a dead owner, the others then get what they lack.
+        for purpose in [Purpose::Complete].into_iter().chain(is_dead.then_some(Purpose::Share)) {
+            for owner in &owners {
+                node.advance();
+                assert!(!node.is_trusting());
+                node.copied(purpose, *owner, 5, JobResult { is_scattered: true, ..WHOLE });
+            }
         }
         node.advance();
         assert!(node.is_trusting());

@@ -48,6 +48,7 @@ impl Subject {
             M::ReadAnswer(it) => {
                 Self::Answer(it.time, ReplicaAnswer::Read(it.found, it.floor.unwrap_or_default()))
             }
+            M::Recalled(it) => Self::Answer(it.time, ReplicaAnswer::Recalled(it)),
             M::MergeAnswer(it) => Self::Answer(it.time, ReplicaAnswer::Merge(it.merged)),
             M::PageAnswer(it) => {
                 Self::Answer(it.time, ReplicaAnswer::Page(it.page, it.floor.unwrap_or_default()))
@@ -93,6 +94,8 @@ impl Subject {
             | M::Relayed(_)
             | M::Stages(_)
             | M::Ping(_)
+            | M::AskFences(_)
+            | M::FenceReport(_)
             | M::Stopped(_)
             | M::TakeOver(_)
             | M::TookOver(_)

@@ -7,7 +7,7 @@
 //!   data from before a joint configuration can complete it. If the number changes, the transfer fails.
 //! - **A copy is bound to its move.** If the move is cancelled, the transfer fails. The scrub deletes only once what
 //!   was copied for a cancelled move, so keys that arrive later would stay.
-//! - **Data goes in one direction**, unless both are owners. A new owner only takes, and a former one only gives.
+//! - **Data goes in one direction**, unless both are owners. A new owner either takes or gives, and a former one only gives.
 //! - **The rate limit is another one**, and the last part of a move has none. Otherwise a busy cluster would never
 //!   finish a move.
 
@@ -61,6 +61,8 @@ pub(crate) enum Purpose {
     Fill,
     /// Copies the rest in a joint configuration, without a limit.
     Complete,
+    /// Gives the peer what a new owner has copied from other owners, without a limit.
+    Share,
     /// Gives the peer what a former owner still has.
     GiveUp,
     /// Compares two owners in both directions, without a limit, while a datacenter is being removed.
@@ -75,7 +77,7 @@ impl Purpose {
 
     /// Whether a joint configuration waits for the transfer, so that no rate limit applies.
     fn is_urgent(self) -> bool {
-        matches!(self, Self::Complete | Self::Close)
+        matches!(self, Self::Complete | Self::Share | Self::Close)
     }
 }
 
@@ -379,7 +381,7 @@ impl Transfers {
         let floor = compared.differ.first().map(|(_, floor)| *floor);
         let role = match transfer.purpose {
             Purpose::Fill | Purpose::Complete => Role::Learner,
-            Purpose::GiveUp => Role::FormerOwner,
+            Purpose::Share | Purpose::GiveUp => Role::FormerOwner,
             Purpose::Close => Role::Owner,
         };
         let is_former = role == Role::FormerOwner;
@@ -524,7 +526,9 @@ impl Transfer {
     fn is_current(&self, id: TransferId, turn: &Turn<'_>) -> bool {
         let Some(record) = turn.cluster.consensus.current() else { return false };
         let is_wanted = match self.purpose {
-            Purpose::Fill | Purpose::Complete => record.is_moving_to(turn.own(), id.vnode),
+            Purpose::Fill | Purpose::Complete | Purpose::Share => {
+                record.is_moving_to(turn.own(), id.vnode)
+            }
             Purpose::GiveUp => true,
             Purpose::Close => {
                 record.joint_closing(id.vnode).is_some_and(|it| it.driver == turn.own())
@@ -542,7 +546,7 @@ impl Transfer {
         let is_single = record.replica_count(id.vnode, id.placement) == 1;
         let merges_all = || match self.purpose {
             Purpose::Close => true,
-            Purpose::GiveUp => false,
+            Purpose::Share | Purpose::GiveUp => false,
             Purpose::Fill | Purpose::Complete if is_single => true,
             Purpose::Fill | Purpose::Complete => record.moves_to(turn.own()).any(|it| {
                 it.vnode == id.vnode && it.source.is_none_or(|source| record.is_dead(source))

@@ -74,8 +74,8 @@ impl RequiredMerges {
 
     /// Whether enough other replicas were merged for this placement.
     ///
-    /// `copy` is the replica that merges. `lost` is the replica that has lost its data: `copy` itself, or a dead owner
-    /// whose seat `copy` gets. `None` if `copy` gets a new seat.
+    /// `copy` is the replica that merges. `lost` is the replica that has lost its data: `copy` itself, or a dead owner.
+    /// `None` if `copy` gets a new seat beside living owners.
     pub(crate) fn is_met(
         &self,
         record: &ClusterRecord,

@@ -53,13 +53,18 @@ impl Call {
 
     /// Sends the commit of a try whose intents are all decided.
     pub(super) fn commit(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+        if self.open_commits == 0
+            && let Some(failure) = self.outage_of_decision(around.turn)
+        {
+            return self.fail(failure, around);
+        }
         let try_id = self.owner.as_ref().expect("a try has begun").id.into();
         let steps = self.parts.steps.iter().zip(self.found.iter().flatten());
         let intents =
             steps.filter_map(|(step, found)| Some((step.table, step.key.clone(), found.intent?)));
         let decision =
             Decision { try_id, request_hash: self.parts.request_hash, intents: intents.collect() };
-        self.commits += 1;
+        (self.commits, self.open_commits) = (self.commits + 1, self.open_commits + 1);
         let task =
             TransactionTask::Commit { try_id, begun: self.parts.begun, value: decision.encode() };
         self.ask_decision(Phase::Committing, OwnAction::Task(KeyTask::Transaction(task)), around)

@@ -9,6 +9,7 @@ use super::{Call, Found, Phase, READS_MAX, Surroundings, faulty_answer};
 use crate::messages::operation::Progress;
 use crate::messages::tasks::{KeyTask, TaskDone};
 use crate::messages::transactions::{Finding, PrepareKey, TransactionTask};
+use crate::shard::intent_waits::WAIT_MS_MAX;
 use crate::transaction::ending::Endings;
 use crate::turn::Turn;
 use crate::turn::own_requests::OwnAction;
@@ -19,15 +20,23 @@ const TRIES_MAX: u8 = 16;
 const PATIENCE_MS: u32 = 1_000;
 /// The same if rounds need several datacenters.
 const FAR_PATIENCE_MS: u32 = 4_000;
-/// Each abort adds this part of the patience, up to as much again. Otherwise a call with slow replicas could never commit.
-const PATIENCE_STEPS: u8 = 2;
+/// The patience after each number of aborts and timeouts, in halves of the first. Otherwise a call with many large values, or with slow
+/// replicas, could never commit.
+const PATIENCE_HALVES: [u32; 5] = [2, 3, 4, 8, 16];
+/// How many times the patience a prepare may take: long enough to wait for another intent, and to resolve it.
+const PREPARE_PATIENCES: u64 = 3;
 
 impl Call {
     pub(super) fn begin_try(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+        self.open_commits = 0;
         if self.tries >= TRIES_MAX {
             return self.on_last_try(around);
         }
         self.enter(Phase::Preparing, around);
+        if let Some(failure) = self.outage(around.turn) {
+            return self.fail(failure, around);
+        }
+        self.try_began = around.turn.instant();
         let decision =
             self.decision.clone().expect("tries begin once the table of decisions exists");
         let id = around.turn.cluster.record().and_then(|record| {
@@ -57,8 +66,7 @@ impl Call {
             let owner = self.owner.clone().expect("a try has begun").into();
             let patience_ms = self.patience_ms(around.turn);
             let task = TransactionTask::Prepare(Box::new(PrepareKey { owner, patience_ms, work }));
-            // Long enough to wait for another intent, and to resolve it.
-            let until = around.turn.instant().plus_ms(3 * u64::from(patience_ms));
+            let until = around.turn.instant().plus_ms(PREPARE_PATIENCES * u64::from(patience_ms));
             self.ask(
                 place,
                 (table, key),
@@ -76,7 +84,8 @@ impl Call {
             |record: &ClusterRecord| record.is_separate() && record.datacenters().len() > 1;
         let first =
             if turn.cluster.record().is_ok_and(is_far) { FAR_PATIENCE_MS } else { PATIENCE_MS };
-        first + first / u32::from(PATIENCE_STEPS) * u32::from(self.aborts.min(PATIENCE_STEPS))
+        let setbacks = usize::from(self.aborts + self.timeouts).min(PATIENCE_HALVES.len() - 1);
+        (first * PATIENCE_HALVES[setbacks] / 2).min(WAIT_MS_MAX as u32)
     }
 
     pub(super) fn on_prepared(
@@ -109,6 +118,8 @@ impl Call {
             };
             return self.on_found(place, Found { result, intent: None }, around);
         }
+        let allowed_ms = PREPARE_PATIENCES * u64::from(self.patience_ms(around.turn));
+        self.timeouts += u8::from(around.turn.instant().ms_since(self.try_began) >= allowed_ms);
         // The other keys must not stay held while this one is away.
         self.end_try(Endings::give_up, around);
         if self.has_obstacle() {

@@ -96,6 +96,7 @@ fn offer() -> PeerMessage {
 
 fn state() -> LaneState {
     LaneState {
+        parked: Vec::new(),
         cuts: Vec::new(),
         sequence: 3,
         next_numbers: vec![(FeedId(2), 10)],

@@ -75,7 +75,11 @@ pub(super) async fn whose_first_attempt_is_late_replace_no_later_write(sdk: &Sdk
     let change = json!({ "AttributeUpdates": { "v": { "Value": { "S": "new" } } } });
     sdk.done("UpdateItem", with(json!({ "TableName": "stock", "Key": key("late") }), change)).await;
     let slow = Sdk { delay_s: 5, ..sdk.clone() };
-    assert_eq!(attempt(&slow, 0, ("late", 1), "PutItem", &put).await.status, 200);
+    // No SDK waits for the answer to an attempt that it has repeated.
+    assert_eq!(attempt(&slow, 0, ("late", 1), "PutItem", &put).await.status, 500);
+    // No fence would be left for an attempt that is much older.
+    let old = Sdk { delay_s: 3_600, ..sdk.clone() };
+    assert_ne!(attempt(&old, 0, ("old", 1), "PutItem", &put).await.status, 200);
     assert_eq!(sdk.get("stock", "late").await["v"]["S"], "new");
     // A client whose clock is behind can still write.
     assert_eq!(attempt(&slow, 0, ("slow", 1), "PutItem", &put).await.status, 200);

@@ -110,11 +110,12 @@ pub(super) async fn are_made_once(sdk: &Sdk<'_>) {
     let other = attempt(sdk, 0, ("another", 1), "TransactWriteItems", &transfer(4)).await;
     assert_begins(&error_of(&other), "TransactionCanceledException");
 
-    // A request stays the same transaction when its table gets the first index.
+    // A request stays the same transaction when its table gets the first index, which the item does not fit.
     let table = json!({ "TableName": "receipts" });
     sdk.done("CreateTable", definition("receipts", false)).await;
+    let item = with(key("a"), json!({ "city": { "N": "12" } }));
     let receipt = json!({
-        "TransactItems": [{ "Put": with(table.clone(), json!({ "Item": key("a") })) }],
+        "TransactItems": [{ "Put": with(table.clone(), json!({ "Item": item })) }],
         "ClientRequestToken": "receipt",
         "ReturnConsumedCapacity": "INDEXES",
     });
@@ -128,7 +129,12 @@ pub(super) async fn are_made_once(sdk: &Sdk<'_>) {
     let is_active =
         |it: &Value| it["Table"]["GlobalSecondaryIndexes"][0]["IndexStatus"] == "ACTIVE";
     sdk.until_all("DescribeTable", table.clone(), is_active).await;
-    sdk.done("TransactWriteItems", receipt).await;
+    sdk.done("TransactWriteItems", receipt.clone()).await;
+    let another = with(receipt, json!({ "ClientRequestToken": "another" }));
+    assert_begins(
+        &sdk.refused("TransactWriteItems", another).await,
+        "TransactionCanceledException",
+    );
     sdk.done("DeleteTable", table).await;
 }
 

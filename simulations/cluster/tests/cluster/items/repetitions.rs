@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn with_sum(n: u32) -> Item {
+pub(super) fn with_sum(n: u32) -> Item {
     item(&format!(r#""n": {{"N": "{n}"}}"#))
 }
 
@@ -58,14 +58,14 @@ fn a_blind_put_lists_its_id() {
 }
 
 #[test]
-fn a_plain_put_cuts_the_list_so_that_only_plain_edits_may_be_made_again() {
+fn a_plain_put_cuts_the_list_so_that_an_edit_is_made_again_only_on_request() {
     let mut client = Client::new(1, 3);
     let [addition, plain] = [add_one(), put(&with_sum(10))].map(|edit| client.begin(edit));
     client.ask(&addition).expect("all are up");
     client.ask(&plain).expect("all are up");
     client.make(put(&with_sum(20)));
     let again = |edit| EditKey { may_be_made_again: true, ..repeated(edit) };
-    for edit in [again(&addition), repeated(&plain)] {
+    for edit in [repeated(&addition), repeated(&plain)] {
         let failure = client.ask(&edit).expect_err("the list is too short");
         assert_eq!((failure.code, failure.unknown), (FailureCode::Invalid, true));
     }

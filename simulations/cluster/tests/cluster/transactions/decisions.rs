@@ -2,10 +2,10 @@
 
 use quoit_protocol::FailureCode;
 use quoit_protocol::transaction::{Step, Transact, TransactionVerdict};
-use quoit_ring::{ConflictPolicy, TableOptions};
+use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::Bank;
-use crate::world::{node, options};
+use crate::world::{World, node, options};
 
 /// Maximum time until a tombstone has been settled and garbage-collected.
 const COLLECTED_MINUTES_MAX: usize = 45;
@@ -105,4 +105,47 @@ fn a_try_that_no_ballot_could_close_gets_no_intent() {
     assert_eq!(bank.task_done(request).map_err(|it| it.code), Err(FailureCode::NotServing));
     assert!(bank.latest_time() < it.owner.id.time, "no node has adopted the time");
     bank.write("a", "plain");
+}
+
+/// A bank of five nodes, and a call for the key `a`. Two replicas of its decision are none of the key's.
+fn with_distant_decision() -> (Bank, Box<Transact>, Vec<NodeId>) {
+    let mut bank = Bank::in_world(World::new(1, 5));
+    bank.run(node(1), vec![bank.put("a", "old")]);
+    let (at, others) =
+        (bank.world.primaries(bank.table, "a")[0], bank.world.outsiders(bank.table, "a"));
+    loop {
+        let call = bank.call(at, vec![bank.put("a", "new")]);
+        let replicas = bank.world.primaries(bank.table, &String::from_utf8_lossy(&call.id));
+        if others.iter().all(|it| replicas.contains(it)) {
+            return (bank, call, others);
+        }
+    }
+}
+
+#[test]
+fn a_call_holds_no_key_if_the_disks_of_its_decision_hang() {
+    let (mut bank, call, others) = with_distant_decision();
+    others.iter().for_each(|id| bank.world.machine_mut(*id).layout.sync_us = 120_000_000);
+    bank.world.run_ms(10_000);
+    let request = bank.world.send(bank.world.primaries(bank.table, "a")[0], call);
+    assert!(!bank.wait(request).expect_err("nothing can be committed").unknown);
+    bank.world.run_ms(100);
+    assert!(!bank.is_held("a"));
+}
+
+#[test]
+fn the_error_and_the_status_name_the_decision_for_which_a_key_is_held() {
+    let (mut bank, call, others) = with_distant_decision();
+    let replicas = bank.world.primaries(bank.table, "a");
+    others.iter().for_each(|id| bank.world.pause(*id, 60_000));
+    bank.world.send(replicas[0], call);
+    bank.world.run_ms(200);
+    others.iter().for_each(|id| bank.world.crash(*id, false));
+    bank.world.restart(replicas[0], false);
+    bank.world.run_ms(10_000);
+    let names_cause = |text: &String| text.contains("decision") && text.contains("no majority");
+    let failure = bank.world.get(replicas[1], bank.table, "a").expect_err("the key is held");
+    assert!(names_cause(&failure.message), "{failure:?}");
+    let problems: Vec<_> = replicas.iter().flat_map(|id| bank.world.status(*id).problems).collect();
+    assert!(problems.iter().any(names_cause), "{problems:?}");
 }

@@ -13,6 +13,7 @@ use quoit_storage::version::{ChangeFate, ChangeName, Content, Version};
 
 use super::{Basis, Computed, Outcome, ValueMissing, Verdict, WaitingRequest, sibling};
 use crate::coordinator::register::EditTask;
+use crate::feed::outbox::events_of;
 
 /// The reason for an edit that an earlier attempt has found unfit. States do not list reasons.
 const REFUSED_EARLIER: &str =
@@ -88,6 +89,10 @@ impl Computed {
         // The new item is returned also if it has expired already.
         let version = self.version.as_ref().filter(|_| returned.new);
         let new = version.map(|it| sibling(it, self.value.as_ref())).transpose()?.flatten();
+        if let Some((call, _)) = waiting.call().filter(|_| outcome.made_at.is_some()) {
+            self.names.extend(returned.old.then(|| witness(call, false, old.as_ref())));
+            self.names.extend(returned.new.then(|| witness(call, true, new.as_ref())));
+        }
         let size_bytes = old_bytes.max(self.item_bytes()).max(task.item_bytes);
         let items = Some(EditedItems { old, new, size_bytes });
         Ok(Outcome { edit: Some(Box::new(EditReport { items, reason: String::new() })), ..outcome })
@@ -208,6 +213,10 @@ impl Computed {
     }
 }
 
+fn witness(call: ChangeName, is_new: bool, item: Option<&Sibling>) -> ChangeName {
+    call.of_witness(is_new, item.map(|it| it.checksum))
+}
+
 /// The item after an update; `None` if the item stays absent.
 fn updated(
     update: &[u8],
@@ -248,15 +257,31 @@ impl Basis<'_> {
 
     /// The report for an edit that an earlier attempt has made. `result` is the version that it has written, if the key
     /// still holds that. Items that are not known are never guessed.
-    pub(super) fn recall(&self, task: &EditTask, result: Option<&Version>) -> Box<EditReport> {
+    pub(super) fn recall(
+        &self,
+        task: &EditTask,
+        call: ChangeName,
+        result: Option<&Version>,
+    ) -> Box<EditReport> {
         let returned = task.edit.returned;
-        let new = match returned.new {
-            true => result.and_then(|version| sibling(version, self.value.as_ref()).ok()),
-            false => Some(None),
-        };
-        let items =
-            new.filter(|_| !returned.old).map(|new| EditedItems { new, ..Default::default() });
+        let held = || sibling(result?, self.value.as_ref()).ok();
+        let new =
+            if returned.new { held().or_else(|| self.witnessed(call, true)) } else { Some(None) };
+        let old = if returned.old { self.witnessed(call, false) } else { Some(None) };
+        let items = old.zip(new).map(|(old, new)| EditedItems { old, new, size_bytes: 0 });
         Box::new(EditReport { items, reason: String::new() })
+    }
+
+    /// The item that a call has written or replaced, if the latest state has it as its value or in its outbox. `Some(None)`: there was
+    /// no item.
+    fn witnessed(&self, call: ChangeName, is_new: bool) -> Option<Option<Sibling>> {
+        let (latest, value) = (self.latest?, self.value.as_ref());
+        let pair = latest.versions().last()?;
+        let earlier = events_of(self.key, pair, value).into_iter().map(|it| it.event.old);
+        earlier.chain(sibling(pair, value)).chain([None]).find(|item| {
+            let fate = latest.fate(witness(call, is_new, item.as_ref()), HybridTime::ZERO);
+            matches!(fate, ChangeFate::Done(_))
+        })
     }
 }
 

@@ -12,8 +12,10 @@ use quoit_storage::version::{
 };
 
 use super::{Basis, Computed, Outcome, Verdict, has_expired};
+use crate::cluster::Cluster;
 use crate::coordinator::register::Upkeep;
 use crate::messages::decision::Decision;
+use crate::messages::handshake::RULES_SINCE;
 use crate::messages::lane::LaneState;
 
 /// A write is refused while the outbox has this many events.
@@ -35,14 +37,25 @@ pub(in super::super) enum Bookkeeping<'a> {
     /// The key is the decision of a transaction. It has a stamp, and is due until it is finished.
     Decision { is_retired: bool },
     /// The key is in a tracked table.
-    Events { table: &'a Table, epoch: Epoch, ring_key: RingKey },
+    Events { table: &'a Table, epoch: Epoch, ring_key: RingKey, has_old_member: bool },
 }
 
 impl<'a> Bookkeeping<'a> {
     /// The bookkeeping for the key with this sort key, under the record of an attempt.
-    pub(in super::super) fn of(record: &ClusterRecord, table: &'a Table, sort: &[u8]) -> Self {
+    pub(in super::super) fn of(
+        record: &ClusterRecord,
+        table: &'a Table,
+        sort: &[u8],
+        cluster: &Cluster,
+    ) -> Self {
         if table.is_tracked() {
-            return Self::Events { table, epoch: record.epoch, ring_key: record.ring_key };
+            let has_old_member = !cluster.has_none_before(RULES_SINCE);
+            return Self::Events {
+                table,
+                epoch: record.epoch,
+                ring_key: record.ring_key,
+                has_old_member,
+            };
         }
         if record.is_of_decisions(table) {
             return Self::Decision { is_retired: record.is_retired(table) };
@@ -72,12 +85,14 @@ impl<'a> Bookkeeping<'a> {
     }
 
     fn wants_events(self) -> bool {
-        let Self::Events { table, epoch, .. } = self else { return false };
-        table.tracking.as_ref().is_some_and(|tracking| tracking.wants_events(epoch))
+        let Self::Events { table, epoch, has_old_member, .. } = self else { return false };
+        // A coordinator of an earlier release keeps former rows only in events.
+        (has_old_member && self.indexes().next().is_some())
+            || table.tracking.as_ref().is_some_and(|tracking| tracking.wants_events(epoch))
     }
 
     /// The indexes that follow the writes of this round.
-    fn indexes(self) -> impl Iterator<Item = &'a Index> {
+    pub(super) fn indexes(self) -> impl Iterator<Item = &'a Index> {
         let (indexes, epoch) = match self {
             Self::Events { table, epoch, .. } => (table.indexes(), epoch),
             Self::None | Self::Lane | Self::Decision { .. } => (&[][..], Epoch(0)),
@@ -192,7 +207,8 @@ impl Computed {
             }
             // With another ballot, the replica is behind or holds a state that was not decided. A new state replaces both.
             (Upkeep::Settle(ballot), _) => {
-                self.is_due |= basis.latest.and_then(|latest| latest.ballot()) != Some(ballot);
+                self.is_due |= self.has_surplus_rows
+                    || basis.latest.and_then(|latest| latest.ballot()) != Some(ballot);
             }
             (Upkeep::Refresh, _) => self.refresh(basis),
         }
@@ -204,10 +220,14 @@ impl Computed {
         let mut extension = *self.extension.take()?;
         if let Bookkeeping::Events { .. } | Bookkeeping::None = basis.bookkeeping {
             let expires = self.version.as_ref().and_then(|version| version.expires);
-            let oldest = extension.outbox.first().map(|event| HybridTime::at(event.time));
+            let surplus = self.keep_former_rows(&mut extension, basis).then_some(basis.judged_at);
+            let oldest =
+                extension.outbox.first().map(|event| HybridTime::at(event.time)).or(surplus);
+            let is_followed =
+                basis.bookkeeping.wants_events() || basis.bookkeeping.indexes().next().is_some();
             extension.due = match &extension.intent {
                 Some(intent) => Some(oldest.map_or(intent.due, |it| it.min(intent.due))),
-                None => oldest.or(expires.filter(|_| basis.bookkeeping.wants_events())),
+                None => oldest.or(expires.filter(|_| is_followed)),
             };
         }
         Some(extension)

@@ -1,6 +1,8 @@
 use quoit_storage::version::{DecisionKey, Try};
 
 use super::super::{PrepareTask, RegisterRequest};
+use quoit_storage::version::{Actor, ChangeFate};
+
 use super::*;
 use crate::messages::operation::Origin;
 use crate::time::Instant;
@@ -42,6 +44,8 @@ static KEY: Key = Key { partition: Bytes::from_static(b"k"), sort: Bytes::new() 
 /// The basis for an absent key in a table without a schema.
 fn basis<'a>() -> Basis<'a> {
     Basis {
+        is_decided: true,
+        has_calls: false,
         latest: None,
         value: None,
         ballot: dot(20, 2),

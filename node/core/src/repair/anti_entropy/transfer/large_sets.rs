@@ -75,7 +75,7 @@ impl Transfers {
             let result = sets.result;
             return self.end(id, Ok(result), turn);
         };
-        if *purpose == Purpose::GiveUp {
+        if !purpose.is_copy() {
             let (keys, bytes_max) = (vec![key], ROW_BYTES_MAX);
             let request = StorageRequest::Gather { stand_in_for: None, keys, bytes_max };
             self.ask_storage(id, request, turn);

@@ -85,10 +85,29 @@ fn large_values_come_in_several_pages() {
     assert_eq!(it.found(node(2), "p").len(), 5);
 }
 
+#[test]
+fn a_local_index_makes_no_events_and_its_former_rows_go_soon() {
+    let mut it = Tracked::new(14, vec![TrackingChange::CreateIndex(by_day())]);
+    for day in 1..=3 {
+        it.write_item(node(1), 0, Some(&order("ann", day)));
+    }
+    it.world.run_ms(5_000);
+    for id in it.world.ids() {
+        assert_eq!(it.world.core(id).counters().published_events, 0);
+        let [(_, state)] = &it.world.sets(id, it.table)[..] else { panic!("one item") };
+        let extension = state.versions()[0].extension.as_ref().expect("the table is tracked");
+        assert_eq!((extension.rows.len(), extension.due), (1, None));
+    }
+}
+
 /// This replica may be the only one that a query has in common with the majority that holds the decided value.
 #[test]
 fn a_replica_with_an_undecided_write_keeps_the_row_of_the_decided_value() {
-    let mut it = Tracked::new(14, tracking(by_day()));
+    check_row_of_decided_value(Tracked::new(14, tracking(by_day())));
+    check_row_of_decided_value(Tracked::new(14, vec![TrackingChange::CreateIndex(by_day())]));
+}
+
+fn check_row_of_decided_value(mut it: Tracked) {
     it.write_item(node(1), 0, Some(&order("ann", 1)));
     it.world.run_ms(500);
     it.world.seen = Some(Vec::new());
