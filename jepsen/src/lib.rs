@@ -90,7 +90,8 @@
 //! **The DynamoDB endpoint.** The workloads `dynamodb-*` send signed requests by HTTPS, with a client that repeats calls as
 //! AWS's SDKs do, and spoils 15 % of its attempts on purpose (`sdk`). One operation of the history is one call with all
 //! its attempts. It has failed only if all attempts were refused, or if its condition was false. An error that no fault
-//! justifies, such as an unknown table or access key, fails the test. The verdict has the counts of the calls.
+//! justifies, such as an unknown table or access key, fails the test. The verdict has the counts of the calls. A further
+//! 5 % of the attempts are held up, and arrive seconds after the answer. Only a call that a node has logged as in doubt may count again.
 //!
 //! **Feeds and indexes.** The workloads `watch`, `watch-latest` and `index` have observers beside their processes
 //! (`observers`): three watchers that stop and continue from their cursors, and queries of four indexes (`indexes`). At
@@ -121,7 +122,7 @@
 //! | `append` | `register`; a list grows by writes with the context of a read | each read is a prefix of every later one |
 //! | `dynamodb-add` | UpdateItem with `ADD` | as `add`: an acknowledged call counts once, a refused one never, any other at most once |
 //! | `dynamodb-claim` | PutItem with `attribute_not_exists` | linearizable: one put wins, and is never told that its condition was false |
-//! | `dynamodb-item` | conditional updates, plain puts that are sent once; GetItem, Query in both directions, Scan | linearizable, whichever operation reads the item |
+//! | `dynamodb-item` | conditional updates, plain puts; GetItem, Query in both directions, Scan | linearizable, whichever operation reads the item |
 //! | `s3-object` | PutObject and uploads in parts, with and without conditions, each sent once; GetObject, ListObjectsV2 | linearizable, and each object is whole |
 //! | `s3-coded` | the same, in a bucket with the erasure code 4+2 | the same |
 //! | `watch` | `register` with a feed; writes, and compare-and-sets that replace or delete | linearizable; each write that took effect has one event, in order and with its old value; each watcher gets every number of a lane once, and all get the same events |

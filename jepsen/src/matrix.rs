@@ -88,6 +88,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Index, Nemesis::DatacenterLoss),
     (Workload::Index, Nemesis::Upgrade),
     (Workload::Bank, Nemesis::Upgrade),
+    (Workload::DynamodbAdd, Nemesis::Upgrade),
+    (Workload::DynamodbItem, Nemesis::Pause),
     (Workload::ListAppend, Nemesis::Partition),
     (Workload::Bank, Nemesis::PowerCut),
     (Workload::Latest, Nemesis::Mix),
@@ -249,7 +251,7 @@ fn combinations(chosen: &[Workload]) -> Vec<(Workload, Nemesis)> {
     for nemesis in Nemesis::value_variants() {
         tests.extend(chosen.iter().map(|it| (*it, *nemesis)).filter(|test| !MATRIX.contains(test)));
     }
-    tests.retain(|(workload, nemesis)| !(workload.spoils_requests() && nemesis.fails_no_request()));
+    tests.retain(|(workload, nemesis)| !nemesis.excludes(*workload));
     tests.retain(|(workload, nemesis)| *workload != Workload::S3Coded || nemesis.allows_codes());
     tests
 }

@@ -22,6 +22,8 @@ struct Inner {
     history: Vec<Operation>,
     /// Number of the workload's lines by kind.
     counts: BTreeMap<&'static str, u64>,
+    /// The index of the invocation of each repeated call, by its name.
+    repeated: BTreeMap<u64, usize>,
     /// Description of the active fault.
     fault: String,
     /// The clock offsets that were recorded last, in milliseconds.
@@ -118,6 +120,21 @@ impl Recorder {
     pub(crate) fn progress(&self) -> (BTreeMap<&'static str, u64>, String) {
         let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         (inner.counts.clone(), inner.fault.clone())
+    }
+
+    /// Notes that the running operation of a process has repeated the call with this name.
+    pub(crate) fn note_repeated(&self, process: Process, name: u64) {
+        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = inner.history.iter().rposition(|line| line.process == process);
+        inner.repeated.extend(index.map(|index| (name, index)));
+    }
+
+    /// The history in which the calls with these names may be made again.
+    pub(crate) fn history_with_doubts(&self, names: &[u64]) -> Vec<Operation> {
+        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = inner.history.clone();
+        crate::sdk::doubts::allow(&mut history, &inner.repeated, names);
+        history
     }
 
     /// The history so far.

@@ -23,7 +23,7 @@ use crate::history::{Kind, Operation, Process, REFUSED, not_met};
 use crate::nemesis::{self, Nemesis, Scene};
 use crate::observers::{Observers, Setting, initial_tracking};
 use crate::recorder::{Details, Recorder};
-use crate::sdk::Sdk;
+use crate::sdk::{Sdk, doubts};
 use crate::workload::{
     Completion, Connection, Items, Memory, Objects, Plan, Request, Volume, Workload, create_tables,
 };
@@ -173,6 +173,7 @@ pub(crate) async fn run(
     // The workers stop first, so that nothing is written during the final reads.
     stop.send_replace(true);
     workers.join_all().await;
+    let logs: Vec<_> = cluster.nodes.iter().map(|node| node.log()).collect();
     let end = async {
         read_everything(options, &mut cluster, &client, &plan, &recorder).await?;
         match observers {
@@ -188,19 +189,27 @@ pub(crate) async fn run(
     progress.abort();
     println!();
     let counts = plan.items.as_ref().map(|items| items.sdk.take_counts());
-    let calls = counts.as_ref().map(ToString::to_string);
+    let logs: String = logs.iter().filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+    let doubts: Vec<u64> = doubts::logged(&logs).collect();
+    let calls = counts.as_ref().map(|counts| format!("{counts}, {} were in doubt", doubts.len()));
     let unexpected = counts
         .and_then(|counts| counts.unexpected)
         .map(|error| ClusterError::Wrong(format!("no fault justifies this answer to {error}")));
     let cluster_error = ended.err().or(unexpected);
-    Ok(TestRun { history: recorder.history(), interrupted, calls, cluster_error })
+    Ok(TestRun {
+        history: recorder.history_with_doubts(&doubts),
+        interrupted,
+        calls,
+        cluster_error,
+    })
 }
 
 fn start_recorder(options: &TestOptions) -> Recorder {
     let recorder = Recorder::start();
     // Transactions are refused until all nodes are upgraded. The nemesis then says that they must succeed.
     let awaits_upgrade = options.workload.has_transactions() && options.old_program.is_some();
-    if options.fails_no_request() && !awaits_upgrade {
+    // The client of the DynamoDB endpoint spoils attempts itself.
+    if options.fails_no_request() && !awaits_upgrade && !options.workload.uses_dynamodb() {
         recorder.nemesis(AVAILABLE, "no request may fail", "");
     }
     recorder
@@ -216,12 +225,14 @@ async fn make_plan(
     let mut plan = Plan::new(options.workload, shares);
     plan.moves_clocks = options.nemesis.moves_clocks();
     if options.workload.uses_dynamodb() {
-        let sdk = Sdk::new(
+        let mut sdk = Sdk::new(
             cluster.endpoint(Api::DynamoDb).await?,
             options.sends_invocation_ids,
             options.seed,
         );
-        let items = Items::create(sdk, options.workload).await;
+        // Nodes of earlier releases have no fences.
+        sdk.sends_late = options.old_program.is_none();
+        let items = Items::create(sdk, options.workload, options.old_program.is_some()).await;
         plan.items = Some(items.map_err(ClusterError::Program)?);
     } else if options.workload.uses_endpoint() {
         let sdk = Sdk::new(cluster.endpoint(Api::S3).await?, false, options.seed);
@@ -390,7 +401,9 @@ async fn perform(
     let record = |kind, value, details| recorder.record(process, kind, request.f, value, details);
     let argument = plan.recorded(request, request.value.clone());
     record(Kind::Invoke, argument.clone(), Details::default());
-    match plan.perform(request, connection, memory).await {
+    let (completion, name) = doubts::with_name(plan.perform(request, connection, memory)).await;
+    name.into_iter().for_each(|name| recorder.note_repeated(process, name));
+    match completion {
         Completion::Read(found, written) => {
             let details = Details { written, ..Details::default() };
             record(Kind::Ok, plan.recorded(request, found), details);

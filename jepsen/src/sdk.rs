@@ -3,13 +3,14 @@
 //! them. An attempt goes to the node of the previous attempt or to another node, as behind a load balancer.
 //!
 //! Faults alone would rarely hit a call between its effect and its answer. So the client also spoils some attempts on
-//! purpose ([`Mishap`]).
+//! purpose ([`Mishap`]). It holds up others as a paused node or proxy would, and delivers them seconds after the call was answered.
 //!
 //! Requests to the S3 endpoint are sent once ([`Sdk::send`]), and are spoiled in the same ways.
 
 mod answer;
 mod connection;
 mod counts;
+pub(crate) mod doubts;
 #[cfg(test)]
 mod tests;
 
@@ -29,21 +30,16 @@ use self::connection::{Connection, Mishap};
 pub(crate) use self::counts::Counts;
 use crate::cluster::{Api, Endpoint};
 
-/// The choices for the maximum number of attempts of a call. Even the longest call ends well within the 55 s for which the
-/// endpoint promises to make it once.
+/// The choices for the maximum number of attempts of a call.
 const ATTEMPTS_MAX: [u32; 4] = [1, 3, 5, 5];
 /// Timeout of connecting, and of waiting for an answer. It is shorter than a node's deadline, so the node may still work
 /// on an attempt when the next one arrives.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum pause before the second attempt, in milliseconds. It doubles with each further attempt.
 const BACK_OFF_MS: u64 = 25;
-
-/// Whether a call is sent again if its attempt fails.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Repetition {
-    Allowed,
-    Never,
-}
+/// Percentage of the attempts that are held up, and for how long at most, in milliseconds.
+const LATE_PERCENT: u8 = 5;
+const LATE_MS_MAX: u64 = 8_000;
 
 /// How a call has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +69,9 @@ pub(crate) struct Sdk {
     tls: Arc<ClientConfig>,
     /// Without invocation ids, the endpoint takes each attempt for a new call.
     sends_ids: bool,
+    /// Whether attempts are held up.
+    pub(crate) sends_late: bool,
+    client: String,
     shared: Mutex<Shared>,
 }
 
@@ -102,38 +101,37 @@ struct Call<'a> {
 impl Sdk {
     pub(crate) fn new(endpoint: Endpoint, sends_ids: bool, seed: u64) -> Self {
         let Endpoint { api, addresses, tls, credentials } = endpoint;
+        let client = credentials.id.clone();
         let signer =
             Signer::new(credentials, "local", if api == Api::S3 { "s3" } else { "dynamodb" })
                 .expect("the suite's name for its client has no control character");
         let idle = addresses.iter().map(|_| Vec::new()).collect();
         let (random, counts) = (Rng::with_seed(seed), Counts::default());
         let shared = Mutex::new(Shared { random, signer, idle, counts });
-        Self { addresses, tls, sends_ids, shared }
+        Self { addresses, tls, sends_ids, sends_late: false, client, shared }
     }
 
     /// Makes a call of an operation, such as `GetItem`.
-    pub(crate) async fn call(
-        &self,
-        operation: &str,
-        request: &Json,
-        repetition: Repetition,
-    ) -> Outcome {
+    pub(crate) async fn call(&self, operation: &str, request: &Json) -> Outcome {
         let mut random = self.shared().random.fork();
         let mut call = Call {
             operation,
             body: request.to_string(),
             id: random.u128(..),
             attempt: 1,
-            attempts_max: match repetition {
-                Repetition::Allowed => ATTEMPTS_MAX[random.usize(..ATTEMPTS_MAX.len())],
-                Repetition::Never => 1,
-            },
+            attempts_max: ATTEMPTS_MAX[random.usize(..ATTEMPTS_MAX.len())],
             host: random.usize(..self.addresses.len()),
             node_time: None,
         };
         let (mut doubt, mut hosts) = (None, Vec::new());
+        let mut late = Vec::new();
         let outcome = loop {
-            let answer = self.attempt(&mut call, Mishap::draw(&mut random)).await;
+            let answer = if self.sends_late && random.u8(..100) < LATE_PERCENT {
+                late.push((call.host, self.head(&call, call.host)));
+                Answer::not_sent("the attempt is held up")
+            } else {
+                self.attempt(&mut call, Mishap::draw(&mut random)).await
+            };
             hosts.push(call.host);
             let refusal = match answer {
                 Answer::Done(body) => break Outcome::Done(body),
@@ -158,7 +156,32 @@ impl Sdk {
             }
         };
         self.shared().counts.add(&hosts, &outcome);
+        if call.attempt > 1 {
+            doubts::note_repeated(
+                &format!("{:032x}", call.id),
+                &self.client,
+                operation,
+                &call.body,
+            );
+        }
+        // Without an answer, a late attempt might rightly take effect, even after the final reads.
+        if matches!(outcome, Outcome::Done(_) | Outcome::ConditionFalse(_)) {
+            for (host, head) in late {
+                self.send_late(host, head, call.body.clone(), random.u64(..LATE_MS_MAX));
+            }
+        }
         outcome
+    }
+
+    fn send_late(&self, host: usize, head: http::request::Parts, body: String, after_ms: u64) {
+        let (address, tls) = (self.addresses[host], self.tls.clone());
+        self.shared().counts.late += 1;
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(after_ms)).await;
+            let exchange =
+                async { Connection::open(address, &tls).await?.exchange(&head, &body).await };
+            let _ = timeout(TIMEOUT, exchange).await;
+        });
     }
 
     /// The counts since the last call of this method.

@@ -39,7 +39,7 @@ impl TestArguments {
                 "{nemesis} checks promises of quorums: choose another workload than {workload}"
             ));
         }
-        if nemesis.fails_no_request() && workload.spoils_requests() {
+        if nemesis.excludes(*workload) {
             let (nemesis, workload) = (nemesis.name(), workload.name());
             return Err(format!(
                 "with {nemesis} requests must succeed, but {workload} spoils some on purpose: choose another workload"

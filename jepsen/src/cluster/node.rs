@@ -113,7 +113,7 @@ impl Node {
         self.directory.join(directory_name(disk))
     }
 
-    pub(super) fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.directory.join("log.txt")
     }
 

@@ -4,6 +4,7 @@ use fastrand::Rng;
 
 use crate::cluster::{DiskKind, MEMBERS_MIN};
 use crate::datacenters::Datacenters;
+use crate::workload::Workload;
 
 /// One kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -267,6 +268,12 @@ impl Nemesis {
     /// Whether all requests must succeed, but for the times that a story excuses.
     pub(crate) fn fails_no_request(self) -> bool {
         self == Self::Upgrade || self.is_story()
+    }
+
+    /// Whether the workload spoils requests that must succeed. An upgrade checks only the effects of DynamoDB calls.
+    pub(crate) fn excludes(self, workload: Workload) -> bool {
+        let is_excepted = self == Self::Upgrade && workload.uses_dynamodb();
+        self.fails_no_request() && workload.spoils_requests() && !is_excepted
     }
 
     /// Interval of anti-entropy between the replicas, in seconds; 0 turns it off.

@@ -24,6 +24,8 @@ pub(super) async fn upgrade_in_turn(
             scene.cluster.check_transaction(scene.client, table).await?;
         }
     }
-    scene.recorder.nemesis(AVAILABLE, "no request may fail", "all nodes are upgraded");
+    if transacted.is_some() {
+        scene.recorder.nemesis(AVAILABLE, "no request may fail", "all nodes are upgraded");
+    }
     Ok("all were upgraded, one after another".to_owned())
 }

@@ -16,6 +16,8 @@ pub(crate) struct Counts {
     pub(super) rescued: u64,
     pub(super) refused: u64,
     pub(super) unknown: u64,
+    /// Attempts that were delivered after their call was answered.
+    pub(super) late: u64,
     /// The first error that no fault justifies.
     pub(crate) unexpected: Option<String>,
 }
@@ -37,11 +39,11 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { calls, repeated, moved, rescued, refused, unknown, .. } = self;
+        let Self { calls, repeated, moved, rescued, refused, unknown, late, .. } = self;
         write!(
             f,
             "{calls} calls: {repeated} repeated ({moved} at another node, {rescued} answered in the end), \
-             {refused} refused, {unknown} of unknown outcome"
+             {refused} refused, {unknown} of unknown outcome; {late} attempts came late"
         )
     }
 }

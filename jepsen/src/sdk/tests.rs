@@ -70,7 +70,7 @@ async fn run(script: Script, sends_ids: bool) -> (Vec<Outcome>, Counts, Received
     let mut calls = JoinSet::new();
     for number in 0..CALLS {
         let sdk = Arc::clone(&sdk);
-        let call = async move { sdk.call("GetItem", &json!([number]), Repetition::Allowed).await };
+        let call = async move { sdk.call("GetItem", &json!([number])).await };
         calls.spawn(async move { (number, call.await) });
     }
     let outcomes: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();

@@ -15,7 +15,7 @@ use super::encoding::name;
 use super::request::{Completion, Request};
 use crate::history::Value;
 use crate::retry::retry;
-use crate::sdk::{Outcome, Repetition, Sdk};
+use crate::sdk::{Outcome, Sdk};
 
 /// Number of keys in a partition, and number of items in a page.
 const PARTITION_KEYS: i64 = 4;
@@ -66,13 +66,17 @@ pub(super) fn next_of_item(
 }
 
 impl Items {
-    /// Creates the table.
+    /// Creates the table. `is_tracked`: with a stream and a global index.
     ///
     /// # Errors
     /// The outcome of the last call, if the table does not exist in time.
-    pub(crate) async fn create(sdk: Sdk, workload: Workload) -> Result<Self, String> {
+    pub(crate) async fn create(
+        sdk: Sdk,
+        workload: Workload,
+        is_tracked: bool,
+    ) -> Result<Self, String> {
         let items = Self { sdk, workload };
-        let definition = json!({
+        let mut definition = json!({
             "BillingMode": "PAY_PER_REQUEST",
             "AttributeDefinitions": [
                 { "AttributeName": "part", "AttributeType": "S" },
@@ -83,6 +87,15 @@ impl Items {
                 { "AttributeName": "id", "KeyType": "RANGE" },
             ],
         });
+        if is_tracked {
+            definition["StreamSpecification"] =
+                json!({ "StreamEnabled": true, "StreamViewType": "NEW_IMAGE" });
+            definition["GlobalSecondaryIndexes"] = json!([{
+                "IndexName": "by-id",
+                "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
+                "Projection": { "ProjectionType": "ALL" },
+            }]);
+        }
         let create = async || {
             // A spoiled attempt may have created the table, so the description decides.
             let created = items.call("CreateTable", definition.clone()).await;
@@ -102,9 +115,7 @@ impl Items {
         match (request.f, &request.value) {
             ("add", Value::Int(amount)) => self.add(key, *amount).await,
             ("write", Value::Int(new)) => {
-                // The endpoint may make a repeated plain write twice, as DynamoDB does.
-                let put = json!({ "TableName": self.workload.name(), "Item": item(key, *new) });
-                completion(self.sdk.call("PutItem", &put, Repetition::Never).await)
+                completion(self.call("PutItem", json!({ "Item": item(key, *new) })).await)
             }
             ("cas", Value::List(values)) => match values[..] {
                 [Value::Int(old), Value::Int(new)] => self.replace(key, old, new).await,
@@ -124,7 +135,7 @@ impl Items {
     }
 
     async fn add(&self, key: i64, amount: i64) -> Completion {
-        // Another node can recognise a repeated call, but cannot return its sum. So only some calls ask for the sum.
+        // Another node can recognise a repeated call, but a later addition takes its sum away. So only some calls ask for the sum.
         let asks_for_sum = amount % 2 == 1;
         let update = json!({
             "Key": key_of(key),
@@ -217,7 +228,7 @@ impl Items {
 
     async fn call(&self, operation: &str, mut request: Json) -> Outcome {
         request["TableName"] = self.workload.name().into();
-        self.sdk.call(operation, &request, Repetition::Allowed).await
+        self.sdk.call(operation, &request).await
     }
 }
 
