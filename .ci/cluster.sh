@@ -11,11 +11,11 @@ finish() {
 }
 trap finish EXIT
 
-# The first of three consecutive UDP ports that are free, like the TCP ports 100 and 170 above them.
+# The first of three consecutive UDP ports that are free, like the same TCP ports and those 100 and 170 above them.
 port="$(python3 - <<'PYTHON'
 import random, socket
 def is_free(port):
-    for kind, at in [(socket.SOCK_DGRAM, port), (socket.SOCK_STREAM, port + 100), (socket.SOCK_STREAM, port + 170)]:
+    for kind, at in [(socket.SOCK_DGRAM, port), *((socket.SOCK_STREAM, port + it) for it in (0, 100, 170))]:
         with socket.socket(socket.AF_INET, kind) as probe:
             try:
                 probe.bind(("127.0.0.1", at))

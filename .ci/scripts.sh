@@ -24,7 +24,7 @@ for folder in node/containers/tests node/docs/performance node/docs/pictures nod
 done
 "$tools/bin/ruff" format --no-cache --check .ci
 "$tools/bin/ruff" check --no-cache .ci
-"$tools/bin/mypy" --cache-dir "$tools/cache" --strict .ci/backups .ci/mirror.py
+"$tools/bin/mypy" --cache-dir "$tools/cache" --strict .ci/backups .ci/calls .ci/mirror.py
 "$tools/bin/shellcheck" --external-sources .ci/run .ci/checked .ci/*.sh .cargo/plain-tests node/guided-build node/systemd/debian/build \
     node/containers/build simulations/planted/rustc-wrapper
 

@@ -16,7 +16,7 @@ fi
 
 if command -v npm >/dev/null && [ "$(node -p 'parseInt(process.versions.node)')" -ge 20 ]; then
     mkdir -p "$javascript_sdk"
-    cp "$sdk_examples"/javascript/*.{js,json} "$javascript_sdk"
+    cp "$sdk_examples"/javascript/*.{js,json} .ci/calls/load.js "$javascript_sdk"
     # `npm ci` always installs everything again.
     if ! cmp -s "$javascript_sdk/package-lock.json" "$javascript_sdk/installed"; then
         (cd "$javascript_sdk" && npm ci --loglevel error --no-audit --no-fund --ignore-scripts)

@@ -19,6 +19,8 @@ hash qemu-img nbdcopy fio e2fsck || missing+=(qemu-utils libnbd-bin fio e2fsprog
 python3 -c 'import ensurepip' || missing+=(python3-venv)
 # An example for the DynamoDB endpoint is written in JavaScript.
 hash npm || missing+=(nodejs npm)
+# Real SDKs go through a real load balancer.
+[ -x /usr/sbin/nginx ] || missing+=(nginx)
 
 [ "${#missing[@]}" -gt 0 ] || exit 0
 if [ "$(id -u)" = 0 ] && hash apt-get; then
