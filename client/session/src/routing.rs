@@ -106,6 +106,9 @@ impl Session {
     ///
     /// The loop ends, because an operation that is queued again goes only to nodes without room.
     pub(crate) fn dispatch_queued(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        if self.queued > 0 {
+            self.peers.nodes.values_mut().for_each(|peer| peer.window.expire(now));
+        }
         while self.queued > 0 {
             let mut nodes = self.peers.nodes.values().filter(|peer| peer.has_room());
             let Some(&id) = nodes.find_map(|peer| peer.window.queue.first()) else { return };

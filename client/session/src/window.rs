@@ -19,6 +19,8 @@ const SHRINK_FACTOR: f64 = 0.9;
 const SHRINK_INTERVAL_US: u64 = 100_000;
 /// How much each answer enlarges a full window. A whole window of answers enlarges it by this fraction.
 const GROWTH: f64 = 1.0 / 64.0;
+/// How long a limit outlasts the last refusal. A quiet client gets too few answers to enlarge its window.
+const LIFETIME_US: u64 = 10_000_000;
 
 /// Limit and queue of one node.
 #[derive(Debug, Default)]
@@ -57,6 +59,13 @@ impl Window {
         self.shrunk_at = now;
         let size = self.size.unwrap_or(f64::INFINITY).min(f64::from(in_flight));
         self.size = Some((size * SHRINK_FACTOR).max(1.0));
+    }
+
+    /// Lifts the limit if the overload is long past.
+    pub(crate) fn expire(&mut self, now: Instant) {
+        if now.since_us(self.shrunk_at) >= LIFETIME_US {
+            self.size = None;
+        }
     }
 
     /// Forgets the limit, for a new connection. The caller finds other nodes for the queue.

@@ -127,3 +127,13 @@ fn a_queued_write_whose_earlier_attempt_is_refused_completes_and_leaves_all_queu
         assert_eq!(world.session.peers.nodes.values().map(held).sum::<usize>(), 0);
     }
 }
+
+#[test]
+fn a_quiet_client_holds_nothing_back_long_after_the_last_refusal() {
+    let mut world = with_windows_of_one(1);
+    world.now = Instant(world.now.0 + 10 * SECOND);
+    for _ in 0..3 {
+        world.submit(get());
+    }
+    assert_eq!(world.session.queued, 0);
+}
