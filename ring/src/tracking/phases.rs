@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feed, Phase, Tracking, draw_id};
+use super::{Feed, Index, Phase, Tracking, draw_id};
 use crate::{ClusterRecord, Epoch, TableId, WallTime};
 
 /// A sweep that a table needs. If the table needs an equal one in a later record, the work so far still counts.
@@ -117,8 +117,9 @@ impl Tracking {
             feed.ended.get_or_insert(now);
         }
         self.feeds.retain(|feed| feed.expires().is_none_or(|expires| now < expires));
-        // Events from before a shorter retention are still stored. They go with the log, unless indexes use its lanes.
-        if had_feeds && self.feeds.is_empty() && self.indexes.is_empty() {
+        // Events from before a shorter retention are still stored. They go with the log, unless an index keeps its progress there.
+        let needs_log = |it: &Index| !it.definition.is_local() || it.phase != Phase::Active;
+        if had_feeds && self.feeds.is_empty() && !self.indexes.iter().any(needs_log) {
             self.log = draw_id(next_id);
         }
     }

@@ -149,6 +149,18 @@ fn a_feed_has_the_epochs_from_its_preparation_until_it_is_turned_off() {
 }
 
 #[test]
+fn the_events_go_with_the_last_feed_unless_a_global_index_uses_the_lanes() {
+    for (other, is_dropped) in [(local("a"), true), (index("a"), false)] {
+        let mut it = History::active(&[feed(), other]);
+        let log = it.tracking().log;
+        it.change(DisableFeed);
+        it.sweep(SweepKind::Drain);
+        assert!(it.take(&TrackingStep::Age(WallTime(NOW.0 + Feed::RETENTION_MS))));
+        assert_eq!(it.0.is_dropped(log), is_dropped);
+    }
+}
+
+#[test]
 fn only_tables_that_may_have_blind_writes_are_prepared() {
     let mut latest = History::new(ConflictPolicy::Latest);
     latest.change(feed());
