@@ -165,7 +165,7 @@ impl RegisterOperation {
                 Bookkeeping::of(record, table, &self.key.sort, turn.cluster)
             }),
             floor: self.greatest_floor(),
-            is_decided: latest.is_none_or(|latest| self.is_decided(latest)),
+            is_decided: &|| latest.is_none_or(|latest| self.is_decided(latest)),
             has_calls: self.has_calls(),
             value_bytes_max: turn.cluster.limits().value_bytes_max as usize,
         };

@@ -102,9 +102,9 @@ impl RegisterOperation {
             return self.ask_for_promises(turn, lent);
         }
         let reserved = self.take_reserved(lent.register_keys);
-        let needs_no_state = reserved.is_some()
+        let can_compute_at_once = reserved.is_some()
             || self.is_blind() && !self.takes_two_steps(turn, lent.register_keys);
-        if needs_no_state && self.may_skip_promises(&mut lent.register_keys.fences, turn) {
+        if can_compute_at_once && self.may_skip_promises(&mut lent.register_keys.fences, turn) {
             return self.carry_out(reserved.as_ref(), turn, lent);
         }
         self.ask_for_promises(turn, lent)

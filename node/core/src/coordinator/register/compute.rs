@@ -59,7 +59,7 @@ pub(super) struct Basis<'a> {
     /// The greatest floor of the replicas that have promised.
     pub(super) floor: HybridTime,
     /// Whether a majority is known to have accepted the latest state.
-    pub(super) is_decided: bool,
+    pub(super) is_decided: &'a dyn Fn() -> bool,
     /// Whether a request needs receipts.
     pub(super) has_calls: bool,
     /// Maximum size of a value that an update computes.
@@ -278,7 +278,7 @@ impl Computed {
         };
         let set = match basis.latest {
             Some(latest) if basis.has_calls || latest.open_since().is_some() => {
-                latest.after_calls(version, names, basis.is_decided)
+                latest.after_calls(version, names, (basis.is_decided)())
             }
             Some(latest) => latest.after(version, names).with_base(self.listed_since),
             None if basis.has_calls => SiblingSet::default()

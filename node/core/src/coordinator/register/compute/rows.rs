@@ -20,7 +20,7 @@ impl Computed {
             let rows = &mut self.extension.as_mut().expect("it was found above").rows;
             rows.retain(|row| present.contains(row));
             self.has_surplus_rows = rows.len() < former.len();
-            if basis.is_decided {
+            if (basis.is_decided)() {
                 former.clone_from(rows);
             }
         }

@@ -44,7 +44,7 @@ static KEY: Key = Key { partition: Bytes::from_static(b"k"), sort: Bytes::new() 
 /// The basis for an absent key in a table without a schema.
 fn basis<'a>() -> Basis<'a> {
     Basis {
-        is_decided: true,
+        is_decided: &|| true,
         has_calls: false,
         latest: None,
         value: None,
