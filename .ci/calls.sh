@@ -13,18 +13,13 @@ faults=(n1:TERM n2:KILL n3:10)
 [ "${2:-}" != --long ] || { timeout=60; faults=(n{1,2,3}:{TERM,KILL,10,70}); }
 
 source .ci/sdks.sh
-nginx="$(PATH="$PATH:/usr/sbin" command -v nginx)" || { echo "NOT TESTED HERE: repeated calls, because only root can install nginx"; exit 0; }
+PATH="$PATH:/usr/sbin"
+hash nginx || { echo "NOT TESTED HERE: repeated calls, because only root can install nginx"; exit 0; }
 [ -n "$python_sdk" ] && [ -n "$javascript_sdk" ] || exit 0
 source .ci/cluster.sh
 
 front="127.0.0.1:$port"
-cat >"$scratch/nginx.conf" <<NGINX
-daemon off;
-master_process off;
-pid nginx.pid;
-events {}
-http {
-    $(printf '%s_temp_path nginx; ' client_body proxy fastcgi uwsgi scgi)
+start_nginx "
     log_format attempts '\$status \$http_amz_sdk_request';
     access_log attempts.log attempts;
     upstream quoit { least_conn; $(printf 'server 127.0.0.1:%s; ' $((port + 100)) $((port + 101)) $((port + 102))) }
@@ -36,10 +31,7 @@ http {
             proxy_set_header Host \$http_host;
             proxy_read_timeout $timeout;
         }
-    }
-}
-NGINX
-"$nginx" -p "$scratch" -c nginx.conf -e nginx.log &
+    }"
 
 sdk=(env -i PATH="$PATH" HOME="$scratch" AWS_EC2_METADATA_DISABLED=true QUOIT_ENDPOINT="http://$front")
 "${sdk[@]}" "$python_sdk/bin/python" .ci/calls/load.py

@@ -11,7 +11,7 @@ finish() {
 }
 trap finish EXIT
 
-# The first of three consecutive UDP ports that are free, like the same TCP ports and those 100 and 170 above them.
+# The first of four consecutive UDP ports that are free, like the same TCP ports and those 100 and 170 above them.
 port="$(python3 - <<'PYTHON'
 import random, socket
 def is_free(port):
@@ -22,7 +22,7 @@ def is_free(port):
             except OSError:
                 return False
     return True
-print(next(p for p in iter(lambda: random.randrange(10_000, 30_000), None) if all(is_free(p + i) for i in range(3))))
+print(next(p for p in iter(lambda: random.randrange(10_000, 30_000), None) if all(is_free(p + i) for i in range(4))))
 PYTHON
 )"
 "${program:?}" up --dir "$scratch/data" --base-port "$port" --vnodes 64 >"$scratch/up.txt" 2>&1 &
@@ -44,4 +44,12 @@ start_again() {
     curl -sS --fail --noproxy '*' --retry 60 --retry-delay 1 --retry-all-errors -o /dev/null \
         "http://127.0.0.1:$((port + 99 + ${1#n}))/readyz" 2>/dev/null \
         || { echo "$1 has not started again:"; cat "$scratch/$1.txt"; exit 1; } >&2
+}
+
+# Starts nginx with this text in its block `http`.
+start_nginx() {
+    local folders
+    folders="$(printf '%s_temp_path nginx; ' client_body proxy fastcgi uwsgi scgi)"
+    echo "daemon off; master_process off; pid nginx.pid; events {} http { $folders $1 }" >"$scratch/nginx.conf"
+    nginx -p "$scratch" -c nginx.conf -e nginx.log &
 }

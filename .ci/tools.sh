@@ -19,8 +19,9 @@ hash qemu-img nbdcopy fio e2fsck || missing+=(qemu-utils libnbd-bin fio e2fsprog
 python3 -c 'import ensurepip' || missing+=(python3-venv)
 # An example for the DynamoDB endpoint is written in JavaScript.
 hash npm || missing+=(nodejs npm)
-# Real SDKs go through a real load balancer.
+# Real SDKs go through real load balancers.
 [ -x /usr/sbin/nginx ] || missing+=(nginx)
+[ -x /usr/sbin/haproxy ] || missing+=(haproxy)
 
 [ "${#missing[@]}" -gt 0 ] || exit 0
 if [ "$(id -u)" = 0 ] && hash apt-get; then

@@ -425,6 +425,12 @@ impl ClientBuilder {
         self
     }
 
+    /// The datacenter that is set, if any.
+    #[doc(hidden)]
+    pub fn datacenter_name(&self) -> Option<&str> {
+        self.datacenter.as_deref().or(self.zone.as_ref().map(|zone| zone.datacenter.as_str()))
+    }
+
     /// Maximum number of requests in flight (default: 4,096). Further requests fail with `Overloaded`.
     pub fn in_flight_max(mut self, count: usize) -> Self {
         self.in_flight_max = count.max(1);

@@ -1,5 +1,6 @@
 //! [`Client`]: a handle that submits requests to the driver task, which owns the connections.
 
+pub(crate) mod gate;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod profile;
@@ -28,6 +29,7 @@ use quoit_session::{Answer, Operation, OperationError, Request, Retry, Service};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::gate::{Entry, Place, SharedGate};
 use crate::runtime::{Backoff, Runtime};
 use crate::tables::quota::Admission;
 use crate::{
@@ -108,7 +110,7 @@ pub struct Known {
 #[expect(clippy::large_enum_variant, reason = "nearly every command is the large one")]
 #[doc(hidden)]
 pub enum Command {
-    Submit { operation: Operation, reply: oneshot::Sender<Ended> },
+    Submit { operation: Operation, reply: oneshot::Sender<Ended>, place: Option<Place> },
     Metrics { reply: oneshot::Sender<Metrics> },
     Close { done: oneshot::Sender<()> },
 }
@@ -160,13 +162,31 @@ impl DriverHandle {
             retry,
             trace: profile.trace,
         };
-        match self.commands.try_send(Command::Submit { operation, reply }) {
+        // Half of the time is left for the request itself.
+        let enter = |gate: &SharedGate| {
+            Arc::clone(&gate.0).enter(operation.request.message(), timeout.min(TIMEOUT_MAX) / 2)
+        };
+        let submission = || Submission {
+            ended,
+            admission: profile.admission.clone(),
+            dropped_count: Arc::clone(&self.dropped_count),
+        };
+        let place = match profile.gate.as_ref().map(enter) {
+            None => None,
+            Some(Entry::Now(place)) => Some(place),
+            Some(Entry::Later(entry)) => {
+                self.runtime.spawn(Box::pin(gate::submit_later(
+                    entry,
+                    operation,
+                    reply,
+                    self.commands.clone(),
+                )));
+                return Ok(submission());
+            }
+        };
+        match self.commands.try_send(Command::Submit { operation, reply, place }) {
             // If the driver has ended, `reply` is dropped, and the submission ends as closed.
-            Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(Submission {
-                ended,
-                admission: profile.admission.clone(),
-                dropped_count: Arc::clone(&self.dropped_count),
-            }),
+            Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(submission()),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 Err(OperationError::Overloaded { in_flight_max: self.in_flight_max })
             }

@@ -96,6 +96,8 @@ mod vocabulary;
 pub use builder::{ClientBuilder, ConnectError, Identity};
 pub use client::Client;
 #[doc(hidden)]
+pub use client::gate::{Entry as GateEntry, Gate, Place as GatePlace};
+#[doc(hidden)]
 pub use client::members::MembersError;
 pub use client::metrics::{Kind, Metrics, Series};
 pub use client::profile::{Profile, RetryPolicy};

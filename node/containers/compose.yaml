@@ -29,11 +29,12 @@ x-settings: &settings
   QUOIT_HTTP_REQUIRE_TOKEN: "true"
   QUOIT_HTTP_CERTIFICATE: /etc/quoit/http.pem
   QUOIT_HTTP_KEY: /etc/quoit/http.key
+  QUOIT_S3_LISTEN: 0.0.0.0:7271
 
 x-node: &node
   <<: *container
   restart: unless-stopped
-  # Requests in progress get 5 s, and the delivery of hints 15 s. Then the store is closed.
+  # Load balancers get 6 s, requests in progress 35 s, and the delivery of hints 15 s. Then the store is closed.
   stop_grace_period: 60s
   mem_limit: 1g
   ulimits:
@@ -74,7 +75,7 @@ services:
       QUOIT_NODE_NAME: node-1
       QUOIT_NODE_ADVERTISE: node-1:7101
     volumes: [credentials:/etc/quoit:ro, data-1:/var/lib/quoit]
-    ports: [127.0.0.1:7201:7201]
+    ports: [127.0.0.1:7201:7201, 127.0.0.1:7271:7271]
   node-2:
     <<: *node
     environment:
@@ -82,7 +83,7 @@ services:
       QUOIT_NODE_NAME: node-2
       QUOIT_NODE_ADVERTISE: node-2:7101
     volumes: [credentials:/etc/quoit:ro, data-2:/var/lib/quoit]
-    ports: [127.0.0.1:7202:7201]
+    ports: [127.0.0.1:7202:7201, 127.0.0.1:7272:7271]
   node-3:
     <<: *node
     environment:
@@ -90,7 +91,7 @@ services:
       QUOIT_NODE_NAME: node-3
       QUOIT_NODE_ADVERTISE: node-3:7101
     volumes: [credentials:/etc/quoit:ro, data-3:/var/lib/quoit]
-    ports: [127.0.0.1:7203:7201]
+    ports: [127.0.0.1:7203:7201, 127.0.0.1:7273:7271]
 
   # Creates the cluster, at the first `up` only: nodes that have all lost their data must not become an empty cluster.
   init:

@@ -39,6 +39,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses requests because its queues are full"
           action: "fewer requests, or more nodes; quoit bench tells what the hosts can do"
+      - alert: QuoitClientRefused
+        expr: rate(quoit_pool_refusals_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses a client that has its share of the {{ $labels.pool }}"
+          action: "quoit status names the client"
       - alert: QuoitSlowSyncs
         expr: >
           histogram_quantile(0.99, sum by (instance, le) (rate(quoit_fsync_seconds_bucket[5m]))) > 0.1

@@ -80,10 +80,10 @@ pub struct IssueArguments {
         conflicts_with = "node"
     )]
     for_client: Option<String>,
-    /// The role in the certificate: read-only, read-write or admin.
+    /// The role in the certificate: monitor, read-only, read-write or admin.
     #[arg(long, value_parser = parse_role, conflicts_with = "node")]
     role: Option<Role>,
-    /// Limit the role to this table (may be repeated).
+    /// Limit the role to this table, or to all with a beginning such as 'shop-*' (may be repeated).
     #[arg(long, value_name = "NAME", requires = "role", value_parser = parse_table)]
     table: Vec<String>,
     /// The address of a node, for client.toml (may be repeated) [default: those of --contact].
@@ -223,7 +223,7 @@ fn parse_table(name: &str) -> Result<String, std::convert::Infallible> {
 
 fn parse_role(text: &str) -> Result<Role, Box<dyn Error + Send + Sync>> {
     match text.parse() {
-        Ok(Role::None) => Err("a certificate gives read-only, read-write or admin".into()),
+        Ok(Role::None) => Err("a certificate gives monitor, read-only, read-write or admin".into()),
         Ok(role) => Ok(role),
         Err(error) => Err(ParseRoleError::into(error)),
     }

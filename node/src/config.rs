@@ -294,13 +294,15 @@ impl Config {
             .section("cluster", |section| read_cluster(section, node.as_mut(), tls.as_ref()));
         let node = node.map(|draft| draft.settings);
         let default = http_listen(node.as_ref());
-        let http = document.section("http", |section| http::read(section, directory, default));
+        let limits = document.section("limits", |section| limits::read(section, resources));
+        let http = document.section("http", |section| {
+            http::read(section, directory, default, limits.memory.limit)
+        });
         let s3 = document.section("s3", |section| s3::read(section, &http));
         let access = document.section("access", |section| access::read(section, directory));
         let data = node.as_ref().map(|node| node.data_directory.as_path());
         let data = data.unwrap_or(Path::new(""));
         let audit = document.section("audit", |section| logs::read_audit(section, directory, data));
-        let limits = document.section("limits", |section| limits::read(section, resources));
         let storage = document.section("storage", |section| {
             storage::read(section, directory, &limits.memory, resources)
         });
@@ -395,7 +397,12 @@ impl Config {
 
     /// The settings of the gateway behind all endpoints.
     pub(crate) fn gateway(&self) -> quoit_gateway::GatewaySettings {
-        self.http.gateway(self.s3.listen)
+        self.http.gateway(self.s3.listen, self.limits.memory.limit)
+    }
+
+    /// Whether the node has the setting without which it makes no backup.
+    pub(crate) fn makes_backups(&self) -> bool {
+        self.backup.key_file.is_some() || !self.backup.encrypt
     }
 
     /// Whether the cluster is only for trying: all its addresses are on loopback, so only this host reaches it.
@@ -407,7 +414,9 @@ impl Config {
             .into_iter()
             .chain(self.s3.listen.map(Address::from));
         let own = [self.node.listen.clone(), self.node.advertise.clone()].into_iter().chain(http);
-        self.known_addresses().chain(own).all(|at| at.is_loopback())
+        // Through a proxy, other hosts reach an endpoint on loopback too.
+        self.http.trusted_proxies.0.is_empty()
+            && self.known_addresses().chain(own).all(|at| at.is_loopback())
     }
 
     /// The addresses of members that the configuration names.

@@ -165,7 +165,10 @@ impl NodeHost {
 
 impl Host for NodeHost {
     fn health(&self) -> Health {
+        let (isolation, had_majority) = self.health.isolation();
         Health {
+            isolation,
+            had_majority,
             stuck: self.health.stuck(),
             unready_reasons: self.health.unready_reasons(),
             replica: self.health.replica(),
@@ -193,12 +196,17 @@ impl Host for NodeHost {
         self.metrics.api_request(api, name, outcome, took);
     }
 
+    fn count_refusal(&self, pool: &'static str, client: &str) {
+        self.metrics.refusals.count(pool, client);
+    }
+
     fn audit(&self, action: &AuditedAction<'_>) {
         let (outcome, reason) = match action.outcome {
             ActionOutcome::Done => (AuditOutcome::Done, None),
             ActionOutcome::NotDone(reason) => (AuditOutcome::NotDone, Some(reason)),
             ActionOutcome::Unknown(reason) => (AuditOutcome::Unknown, Some(reason)),
             ActionOutcome::Forbidden(reason) => (AuditOutcome::Forbidden, Some(reason)),
+            ActionOutcome::Unauthenticated(reason) => (AuditOutcome::Unauthenticated, Some(reason)),
         };
         self.audit.note(&Entry {
             who: action.client.to_owned(),
@@ -280,6 +288,10 @@ pub(crate) mod tests {
             connections_per_source_max: 64,
             threads: 2,
             in_flight_max: 1,
+            memory_bytes: None,
+            idle: TIMEOUT,
+            trusted_proxies: Default::default(),
+            plain_from_proxies: false,
             connects_at_once: false,
         };
         let cluster = ClusterSettings {
@@ -323,7 +335,7 @@ pub(crate) mod tests {
         let (status, text) = get(address, "/metrics").await;
         assert_eq!(status, 200);
         assert!(text.contains("quoit_requests_total"), "{text}");
-        http.stop().await;
+        http.stop(quoit_gateway::Stop::Quick).await;
         assert!(fetch(address, "/healthz", TIMEOUT).await.is_err());
     }
 

@@ -64,7 +64,7 @@ mod tests {
         health.set_replica(quoit_ring::NodeId(1), 7);
         assert!(check(any, false).await.is_ok());
         assert!(error(true).await.contains("refilling 7 virtual nodes"));
-        http.stop().await;
+        http.stop(quoit_gateway::Stop::Quick).await;
         assert!(error(false).await.starts_with("no node answers at 127.0.0.1:"));
     }
 }

@@ -99,7 +99,7 @@ pub(crate) enum ReloadError {
     /// A start would refuse the files of HTTP.
     #[error(transparent)]
     Authentication(#[from] AuthenticationError),
-    /// A start would refuse the cluster secret.
+    /// A start would refuse the token secret.
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// Other hosts reach the HTTP server, and the new settings would serve data without authentication.
@@ -234,7 +234,9 @@ impl Reloader {
 
     /// Checks all files except those of `[backup]`, and then applies their settings. After the first change, nothing can
     /// refuse the files any more.
-    fn apply(&mut self, new: Config) -> Result<(), ReloadError> {
+    fn apply(&mut self, mut new: Config) -> Result<(), ReloadError> {
+        // The server treats its proxies as at its start.
+        new.http.plain_from_proxies = self.running.http.plain_from_proxies;
         let cluster = new.cluster.id;
         credentials::check(&new, SystemTime::now())?;
         let material = read_credentials(&new)?;
@@ -253,7 +255,8 @@ impl Reloader {
             rules,
             &material,
             authentication.tokens(),
-        );
+        )
+        .serving(self.running.s3.listen.is_some(), new.makes_backups());
         self.transports.iter().try_for_each(|transport| transport.set_tls(&material))?;
         self.gateway.set_certificates(&material);
         self.authentication.send_replace(Arc::new(authentication));

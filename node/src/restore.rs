@@ -31,13 +31,13 @@ use std::time::Duration;
 use clap::Args;
 use quoit_admin::stored_name;
 use quoit_cli::{
-    CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, change_access,
-    note, remove_when_interrupted,
+    CommandError, ConnectionOptions, Definitions, Output, Progress, Restoration, note,
+    remove_when_interrupted, restore_access,
 };
 use quoit_client::objects::Bucket;
 use quoit_client::{Client, HybridTime, Key, Throttling, with_sources};
 use quoit_ring::TableKind;
-use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, Table, TableId};
 use tokio::sync::mpsc;
 
@@ -85,6 +85,9 @@ pub struct RestoreArguments {
     /// Also restore roles, access tokens and revocations, as far as the cluster has no others for the same clients.
     #[arg(long)]
     access: bool,
+    /// With --access: do not ask before tokens and roles return that this cluster has removed since.
+    #[arg(long, requires = "access")]
+    yes: bool,
     /// Create no feeds and no indexes.
     #[arg(long)]
     untracked: bool,
@@ -160,8 +163,9 @@ pub async fn execute(
     // The rules come last, because they may take this client's rights.
     let rules = contents.record.access();
     if restored.is_ok() && arguments.access && rules != Access::NONE {
-        restored = change_access(&client, AccessChange::Add(rules.clone()), &[]).await;
-        report.has_restored_access = restored.is_ok();
+        restored = restore_access(&client, &contents.record, arguments.yes)
+            .await
+            .map(|is_whole| report.has_restored_access = is_whole);
     }
     client.close().await;
     report.show(restored, output.of_change())
@@ -372,7 +376,7 @@ async fn open_targets(
                 report.unpublished.push(format!("no volume of {name} is restored, because their catalog is damaged in every folder"));
                 continue;
             };
-            if name != was.name {
+            if name != was.name && !images.iter().any(|it| it == name) {
                 quoit_nbd::check_free(client, name, name).await?;
             }
             volumes::check_names(client, &images, name).await?;

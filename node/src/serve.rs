@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_gateway::{Authentication, HttpError, HttpThread};
+use quoit_gateway::{Authentication, HttpError, HttpThread, Stop};
 use quoit_ring::{ShardCount, ShardId, Standing};
 use quoit_server::audit::AuditLog;
 use quoit_server::clock::Clock;
@@ -232,10 +232,10 @@ async fn watch_over(
         let end = gossip_end.await;
         end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })
     };
-    tokio::select! {
+    let how = tokio::select! {
         mut standing = &mut running => {
             if let Some(Ending::Split(count)) = shards.ending() {
-                let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop()).await;
+                let _ = tokio::time::timeout(SPLIT_HTTP_WAIT, http.stop(Stop::Quick)).await;
                 want_split(directories, count)?;
                 return Ok(Ended::ToStartAgain);
             }
@@ -246,14 +246,14 @@ async fn watch_over(
                 }
             }
             // The port is needed again if the process stays.
-            http.stop().await;
+            http.stop(Stop::Quick).await;
             let awaits_disks = shards.ending() == Some(Ending::AwaitDisks);
             return Ok(if awaits_disks { Ended::ToAwaitDisks } else { Ended::As(standing) });
         }
-        () = wait_for_stop(signals, reloader, service) => {}
+        how = wait_for_stop(signals, reloader, service) => how,
         () = services.wants_restart() => {
             tokio::select! {
-                () = http.stop() => shards.end(Ending::Restart),
+                () = http.stop(Stop::Orderly) => shards.end(Ending::Restart),
                 _ = &mut running => return Ok(Ended::ToStartAgain),
             }
             running.await;
@@ -264,15 +264,17 @@ async fn watch_over(
         // Without gossip, the node would not notice which peers are alive. Stop with an error, after which systemd
         // starts the node again.
         Err(error) = gossip_end => {
-            http.stop().await;
+            http.stop(Stop::Quick).await;
             stopper.send_replace(true);
             running.await;
             return Err(ServeError::Gossip(error));
         }
-    }
+    };
     // Finish the requests by HTTP first. They are carried out through the cluster, perhaps by this very node.
     tokio::select! {
-        () = http.stop() => {}
+        () = http.stop(how) => {}
+        // A second Ctrl-C does not wait for transfers. Nor does a node whose `quoit up` has ended.
+        () = async { while matches!(signals.next().await, StopReason::Hangup | StopReason::Terminate) {} } => {}
         _ = &mut running => return Ok(Ended::As(Standing::Member)),
     }
     stopper.send_replace(true);
@@ -308,7 +310,7 @@ async fn wait_for_stop(
     signals: &mut StopSignals,
     mut reloader: Reloader,
     service: &ServiceManager,
-) {
+) -> Stop {
     loop {
         let reason = tokio::select! {
             reason = signals.next() => reason,
@@ -319,7 +321,7 @@ async fn wait_for_stop(
         };
         if reason != StopReason::Hangup || signals.has_lost_terminal() {
             tracing::info!(%reason, "stopping");
-            return;
+            return if reason == StopReason::Terminate { Stop::Orderly } else { Stop::Quick };
         }
         service.reloading();
         reloader.reload();

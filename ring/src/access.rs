@@ -17,8 +17,10 @@ pub use change::AccessChange;
 pub use role::{Grant, ParseRoleError, Role};
 
 use crate::WallTime;
-use crate::table::is_table_name;
 
+/// The oldest version of both protocols with roles for prefixes, the role `monitor`, tokens that expire, and quotas that outlive their
+/// tables.
+pub const TENANTS_SINCE: u16 = 8;
 /// Maximum number of entries. A token, a revocation, and a role for one table or for all count as one entry each.
 pub const ENTRIES_MAX: usize = 4_096;
 /// Maximum length of the name of a client or of an authority, in characters.
@@ -50,10 +52,13 @@ pub struct AccessToken {
     pub name: String,
     /// The SHA-256 of the token.
     pub hash: [u8; 32],
-    /// The salt with which the token was derived from the cluster secret; `None` for a token from a file.
+    /// The salt with which the token was derived from the token secret; `None` for a token from a file.
     pub salt: Option<[u8; 16]>,
     /// The token's own roles, which count like those in a certificate.
     pub grants: Option<Vec<Grant>>,
+    /// From when on the token is refused, by the corrected clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallTime>,
 }
 
 /// A revoked certificate.
@@ -74,8 +79,16 @@ pub enum AccessError {
     #[error("{0:?} is no name: write 1 to {NAME_LENGTH_MAX} printable characters")]
     Name(String),
     /// No table can have this name.
-    #[error("no table can be called {0:?}: a name has 1 to 64 letters, digits, '_', '-' and '.'")]
+    #[error(
+        "no table can be called {0:?}: a name has 1 to 64 letters, digits, '_', '-' and '.', and may end with '*'"
+    )]
     Table(String),
+    /// A prefix is longer than what the record keeps of a long name.
+    #[error("the prefix {0:?} has more than {max} characters: shorten it", max = crate::TableSchema::BEGINNING_BYTES)]
+    Prefix(String),
+    /// The role `monitor` was limited to tables.
+    #[error("the role monitor is for the whole cluster: leave out the tables")]
+    MonitorOfTables,
     /// A serial number is too long.
     #[error("a serial number has at most {SERIAL_BYTES_MAX} bytes")]
     Serial,
@@ -97,6 +110,24 @@ impl Access {
         revoked: Vec::new(),
     };
 
+    /// Whether only programs from [`TENANTS_SINCE`] on can read these rules.
+    pub fn is_for_tenants(&self) -> bool {
+        let of_tokens = self.tokens.iter().flat_map(|token| &token.grants);
+        self.default_role == Some(Role::Monitor)
+            || self.tokens.iter().any(|token| token.expires.is_some())
+            || self.clients.values().chain(of_tokens).flatten().any(Grant::is_for_tenants)
+    }
+
+    /// Leaves out what programs before [`TENANTS_SINCE`] cannot decode. They take a prefix for a name.
+    pub fn simplify(&mut self) {
+        self.tokens.iter_mut().for_each(|token| token.expires = None);
+        let of_tokens = self.tokens.iter_mut().flat_map(|token| &mut token.grants);
+        let granted = self.clients.values_mut().chain(of_tokens).flatten().map(|it| &mut it.role);
+        for role in granted.chain(&mut self.default_role).filter(|it| **it == Role::Monitor) {
+            *role = Role::None;
+        }
+    }
+
     /// Checks the names and the limits. Together they bound the size of the record.
     pub fn check(&self) -> Result<(), AccessError> {
         let of_tokens =
@@ -106,10 +137,7 @@ impl Access {
         for (name, grants) in named {
             check_name(name)?;
             entries += grants.iter().map(|grant| grant.tables.len().max(1)).sum::<usize>().max(1);
-            let mut tables = grants.iter().flat_map(|grant| &grant.tables);
-            if let Some(table) = tables.find(|table| !is_table_name(table)) {
-                return Err(AccessError::Table(beginning(table)));
-            }
+            grants.iter().try_for_each(Grant::check)?;
         }
         for revocation in &self.revoked {
             check_name(&revocation.issuer)?;
@@ -122,6 +150,11 @@ impl Access {
 }
 
 impl AccessToken {
+    /// Whether the token is refused at this time.
+    pub fn has_expired(&self, now: WallTime) -> bool {
+        self.expires.is_some_and(|expires| expires <= now)
+    }
+
     /// The beginning of the hash, by which operators tell the tokens of one client apart.
     pub fn id(&self) -> Hex<'_> {
         Hex(&self.hash[..TOKEN_ID_BYTES])

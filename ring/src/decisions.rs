@@ -58,6 +58,12 @@ impl ClusterRecord {
         self.tables.iter().filter(|table| self.is_retired(table))
     }
 
+    /// How many further tables the cluster can have.
+    pub fn free_tables(&self) -> usize {
+        crate::TABLES_MAX
+            .saturating_sub(self.visible_tables().count() + self.retired_tables().count())
+    }
+
     /// Whether a table keeps the decisions of a table that was dropped.
     pub fn is_retired(&self, table: &Table) -> bool {
         table.owner.is_some_and(|owner| self.table_by_id(owner).is_none())

@@ -75,7 +75,8 @@ pub use spelling::{Misspelling, check_spelling};
 pub use table::kind::{KindFacts, TableKind};
 pub use table::{
     ConflictPolicy, DefaultTtl, ParsePolicyError, SchemaError, SchemaKey, SchemaKeyType,
-    SchemaKeys, Table, TableAlteration, TableId, TableOptions, TableOptionsError, TableSchema,
+    SchemaKeys, TABLES_MAX, Table, TableAlteration, TableId, TableOptions, TableOptionsError,
+    TableSchema,
 };
 pub use token::{RingKey, Token, VnodeCount, VnodeCountError, VnodeIndex};
 pub use unmet::UnmetLevel;

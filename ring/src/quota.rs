@@ -4,6 +4,11 @@ use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::TENANTS_SINCE;
+use crate::{ClusterRecord, Table};
+
+/// Maximum number of quotas that outlive their tables. Only administrators set quotas, so no tenant can push out its own.
+const KEPT_MAX: usize = 1_024;
 /// A full table takes data again below this share of its limit, in percent. Without the gap, a table near its limit would change the
 /// cluster record all the time.
 const REOPENING_PERCENT: u128 = 95;
@@ -13,7 +18,7 @@ const REOPENING_PERCENT: u128 = 95;
 #[non_exhaustive]
 pub struct Quota {
     /// Maximum number of units in a second, in each datacenter that counts separately. A request costs one unit, and one more for
-    /// each 16 KiB that it sends or receives.
+    /// each 16 KiB that it reads or writes.
     pub rate_max: Option<NonZeroU64>,
     /// Maximum size of the keys and values, in all replicas together.
     pub bytes_max: Option<NonZeroU64>,
@@ -32,6 +37,25 @@ pub enum QuotaChange {
     /// Reports the size of the table, as a node has measured it.
     #[doc(hidden)]
     Measured(u64),
+}
+
+impl ClusterRecord {
+    /// Keeps the quota of a table that is dropped, so that its tenant does not escape it.
+    pub fn keep_quota(&mut self, dropped: &Table) {
+        if dropped.quota.is_set() {
+            self.require_version(TENANTS_SINCE);
+            let kept = &mut self.extension.get_or_insert_default().quotas;
+            kept.drain(..kept.len().saturating_sub(KEPT_MAX - 1));
+            kept.push((dropped.name.clone(), Quota { is_full: false, ..dropped.quota }));
+        }
+    }
+
+    /// Takes the quota that a dropped table has left under this name.
+    pub fn inherit_quota(&mut self, name: &str) -> Quota {
+        let Some(extension) = &mut self.extension else { return Quota::default() };
+        let at = extension.quotas.iter().position(|(kept, _)| kept == name);
+        at.map_or_else(Quota::default, |at| extension.quotas.remove(at).1)
+    }
 }
 
 impl Quota {

@@ -94,6 +94,32 @@ pub struct Extension {
     /// The number of shards, and the incarnations of single ones.
     #[serde(default)]
     pub shards: crate::Shards,
+    /// The peer protocol that all members must speak, if that is a later one than 7; otherwise 0.
+    #[serde(default)]
+    pub version: u16,
+    /// The quotas of dropped tables, oldest first. A new table with such a name gets the quota again.
+    #[serde(default)]
+    pub quotas: Vec<(String, crate::Quota)>,
+}
+
+impl Extension {
+    /// The oldest peer protocol that has the extension.
+    pub const SINCE: u16 = 7;
+}
+
+impl ClusterRecord {
+    /// The peer protocol that a node needs for this record's extension; 0 without one. Features up to this version wait for no member.
+    pub fn version(&self) -> u16 {
+        self.extension.as_ref().map_or(0, |it| it.version.max(Extension::SINCE))
+    }
+
+    /// Raises [`ClusterRecord::version`]. Nodes of earlier versions can follow the record no longer.
+    pub fn require_version(&mut self, version: u16) {
+        if version >= Extension::SINCE && version > self.version() {
+            self.extension.get_or_insert_default().version =
+                if version > Extension::SINCE { version } else { 0 };
+        }
+    }
 }
 
 /// One entry of a preference list.

@@ -12,6 +12,8 @@ use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas};
 
 pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
+/// Maximum number of tables in a cluster.
+pub const TABLES_MAX: usize = 1_024;
 /// Maximum length of a table's name.
 const NAME_BYTES_MAX: usize = 64;
 

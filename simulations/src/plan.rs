@@ -279,6 +279,8 @@ impl Table {
 /// often ("buggify" in FoundationDB).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rarities {
+    /// The version of the first cluster record; 0 as in a cluster of an earlier release.
+    pub first_version: u16,
     /// Maximum number of operations that a node coordinates at the same time.
     pub operations_max: u32,
     /// Maximum number of requests that wait for the storage thread.
@@ -314,6 +316,7 @@ pub struct Rarities {
 impl Default for Rarities {
     fn default() -> Self {
         Self {
+            first_version: 0,
             operations_max: 16_384,
             storage_requests_max: 32_768,
             read_patience_ms: 40,

@@ -38,7 +38,8 @@ pub fn parse_key_attribute(text: &str) -> Result<SchemaKey, Unfit> {
 /// The name under which the cluster knows a table: see [`TableSchema::table_name`]. A text that is no name stays as it
 /// is, so that an error can show it.
 pub fn stored_name(name: &str) -> String {
-    if name.is_ascii() { TableSchema::table_name(name) } else { name.to_owned() }
+    let is_name = name.is_ascii() && !name.ends_with('*');
+    if is_name { TableSchema::table_name(name) } else { name.to_owned() }
 }
 
 /// The key attributes for people: `id:S, day:N`.

@@ -7,15 +7,16 @@ mod token;
 
 use clap::{ArgGroup, Args, Subcommand};
 use quoit_client::Client;
-use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessChange, Grant, Hex, Role};
+use quoit_ring::{ClusterRecord, NodeId};
 
 use self::members::Rules;
 pub use self::token::TokenArguments;
 pub(crate) use self::token::run as run_token;
 use crate::command;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::members::MemberName;
+use crate::output::{Output, confirm, note};
 
 /// Give roles to clients, on all nodes.
 ///
@@ -35,13 +36,13 @@ enum Action {
     Grant {
         /// The name in the client's certificate, or of its tokens.
         name: String,
-        /// The role: read-only, read-write or admin.
+        /// The role: monitor, read-only, read-write or admin.
         #[arg(long, value_parser = parse_granted)]
         role: Role,
-        /// Limit the role to this table (may be repeated).
+        /// Limit the role to this table, or to all with a beginning such as 'shop-*' (may be repeated).
         #[arg(value_parser = crate::tables::parse_stored_name, long, value_name = "NAME")]
         table: Vec<String>,
-        /// Keep the roles of earlier grants. Those in certificates and configurations are replaced all the same.
+        /// Keep the roles of earlier grants. A role in a certificate is replaced all the same.
         #[arg(long)]
         add: bool,
     },
@@ -52,7 +53,7 @@ enum Action {
     },
     /// Set the role of clients that have no other.
     Default {
-        /// The role: none, read-only, read-write or admin.
+        /// The role: none, monitor, read-only, read-write or admin.
         role: Role,
     },
     /// Remove a rule from the cluster record. Configurations, certificates and tokens then decide again.
@@ -71,8 +72,8 @@ enum Action {
     /// Copy the roles, tokens and revocations from the files of the nodes into the cluster record.
     Import {
         /// Take the files of this member [default: those of all members, which must agree].
-        #[arg(long, value_name = "ID")]
-        node: Option<NodeId>,
+        #[arg(long, value_name = "NODE")]
+        node: Option<MemberName>,
     },
 }
 
@@ -97,6 +98,36 @@ pub async fn change_access(
     Rules::ask(client, distrusted).await?.change(client, change).await?.conclude()
 }
 
+/// Adds the rules of a snapshot. If the snapshot is of this cluster, the tokens and roles that are missing were removed on purpose. They
+/// return only if the user agrees, or has agreed before. Returns whether all rules are restored.
+///
+/// # Errors
+/// As for [`change_access`].
+pub async fn restore_access(
+    client: &Client,
+    snapshot: &ClusterRecord,
+    is_agreed: bool,
+) -> Result<bool, CommandError> {
+    let present = Rules::ask(client, &[]).await?;
+    let mut is_whole = true;
+    let mut missing = snapshot.access().without(&present.access);
+    let tokens = missing.tokens.iter().map(|it| format!("token {} of {}", it.id(), it.name));
+    let roles = missing.clients.keys().map(|name| format!("the roles of {name}"));
+    let default = missing.default_role.map(|role| format!("the default role {role}"));
+    let removed = Vec::from_iter(tokens.chain(roles).chain(default)).join(", ");
+    if snapshot.ring_key == client.record().ring_key && !removed.is_empty() {
+        note(&format!("removed from this cluster since the snapshot: {removed}"));
+        if !is_agreed
+            && confirm("type `restore` to make them valid again:", "restore") != Some(true)
+        {
+            note("these stay removed; --yes makes them valid again");
+            is_whole = false;
+            missing = Access { revoked: missing.revoked, ..Access::default() };
+        }
+    }
+    present.change(client, AccessChange::Add(missing)).await?.conclude().map(|()| is_whole)
+}
+
 pub(crate) async fn run(
     client: &Client,
     arguments: &AccessArguments,
@@ -107,6 +138,9 @@ pub(crate) async fn run(
         Action::List => return list::show(&present, output),
         Action::Grant { name, role, table, add } => {
             note_missing_tables(client, table);
+            if *add && !present.access.clients.contains_key(name) {
+                check_nothing_replaced(client, &present, name).await?;
+            }
             let grant = Grant { role: *role, tables: table.clone() };
             AccessChange::Grant { name: name.clone(), grant, adds: *add }
         }
@@ -122,7 +156,8 @@ pub(crate) async fn run(
         Action::Forget { serial: Some(serial), .. } => forget_revocation(&present.access, serial)?,
         Action::Forget { .. } => AccessChange::SetDefault(None),
         Action::Import { node } => {
-            AccessChange::Add(import::missing(client, &present, *node).await?)
+            let node = MemberName::ids(node.as_slice(), client).await?.pop();
+            AccessChange::Add(import::missing(client, &present, node).await?)
         }
     };
     let changed = present.change(client, change).await?;
@@ -138,10 +173,36 @@ pub(crate) async fn run(
     changed.conclude()
 }
 
+/// The first grant of a name replaces its roles from all other places, which `--add` must not do unnoticed.
+async fn check_nothing_replaced(
+    client: &Client,
+    present: &Rules,
+    name: &str,
+) -> Result<(), CommandError> {
+    let files = members::files_of(client, &present.enforcing).await?;
+    for rules in files.iter().map(|it| &it.rules).chain([&present.access]) {
+        let of_token =
+            || rules.tokens.iter().filter(|it| it.name == name).find_map(|it| it.grants.as_ref());
+        if let Some(grants) = rules.clients.get(name).or_else(of_token) {
+            return Err(CommandError::BadInput(format!(
+                "{name} has a role from a token or a configuration ({}), which a grant would replace: first grant that role without --add, and then repeat this command",
+                list::roles_text(Some(grants))
+            )));
+        }
+    }
+    note(&format!(
+        "this is the first grant of {name}: it replaces the default role, and the role in any certificate of {name}"
+    ));
+    Ok(())
+}
+
 /// A role may be granted before its table is created, but the name may also be mistyped.
 fn note_missing_tables(client: &Client, tables: &[String]) {
     let record = client.record();
-    for table in tables.iter().filter(|table| record.table(table).is_none()) {
+    for table in tables
+        .iter()
+        .filter(|table| Grant::prefix_of(table).is_none() && record.table(table).is_none())
+    {
         note(&format!("there is no table {table:?} yet"));
     }
 }

@@ -95,13 +95,13 @@ impl ConnectionOptions {
             // Only a fifth of a client's requests may wait for one table. Bulk commands have their own, smaller limits.
             builder = builder.in_flight_max(1 << 16);
         }
+        let datacenter = builder.datacenter_name().map(str::to_owned);
         let client = builder.connect().await.map_err(|error| self.explained(error))?;
-        let datacenter = self.datacenter.as_deref().filter(|name| !name.is_empty());
         let record = client.record();
         let present = record.datacenters();
-        if let Some(unknown) = datacenter.filter(|name| !present.contains(name)) {
+        if let Some(unknown) = datacenter.as_deref().filter(|name| !present.contains(name)) {
             crate::output::note(&format!(
-                "the cluster has no datacenter {unknown:?}, only {present:?}: correct --datacenter or {DATACENTER_VARIABLE}"
+                "the cluster has no datacenter {unknown:?}, only {present:?}: correct --datacenter or {DATACENTER_VARIABLE}, or else client.toml"
             ));
         }
         Ok(client)

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::command;
 use crate::failure::CommandError;
-use crate::members::member_ids;
+use crate::members::{MemberName, member_ids};
 use crate::output::{Output, note, require_word};
 use crate::progress::Lines;
 use crate::render::Grid;
@@ -49,7 +49,7 @@ enum DisksCommand {
     /// again by itself, and the other replicas refill the shards. Tables with N = 1 lose the keys that were there.
     Replace {
         /// The member.
-        node: NodeId,
+        node: MemberName,
         /// The path of the directory, as `quoit disks` shows it.
         directory: String,
         /// Do not ask for confirmation.
@@ -62,7 +62,7 @@ enum DisksCommand {
     /// split, for one member after the other.
     Balance {
         /// The member.
-        node: NodeId,
+        node: MemberName,
     },
 }
 
@@ -73,12 +73,16 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let (answers, output) = match &arguments.command {
         None => (ask_all(client).await?, output),
-        Some(DisksCommand::Replace { node, directory, yes }) => (
-            Answers::from([(*node, Ok(replace(client, *node, directory, *yes).await?))]),
-            output.of_change(),
-        ),
+        Some(DisksCommand::Replace { node, directory, yes }) => {
+            let node = node.id(client).await?;
+            (
+                Answers::from([(node, Ok(replace(client, node, directory, *yes).await?))]),
+                output.of_change(),
+            )
+        }
         Some(DisksCommand::Balance { node }) => {
-            (Answers::from([(*node, Ok(balance(client, *node).await?))]), output.of_change())
+            let node = node.id(client).await?;
+            (Answers::from([(node, Ok(balance(client, node).await?))]), output.of_change())
         }
     };
     if output.is_json() {

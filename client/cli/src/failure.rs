@@ -139,7 +139,7 @@ impl From<ConnectError> for CommandError {
 }
 
 /// Whether a node has refused the certificate of this client.
-fn refuses_certificate(trail: &Trail) -> bool {
+pub(crate) fn refuses_certificate(trail: &Trail) -> bool {
     trail.entries.iter().any(|entry| entry.what.contains(CERTIFICATE_REFUSED))
 }
 

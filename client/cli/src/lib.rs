@@ -71,7 +71,7 @@ pub use quoit_admin::{
     Shortage, advise_for, bytes_text, command, count_of, count_text, shortages, uptime_text,
 };
 
-pub use access::{AccessArguments, TokenArguments, change_access};
+pub use access::{AccessArguments, TokenArguments, change_access, restore_access};
 pub use arguments::{
     ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments, parse_address,
 };
@@ -127,7 +127,11 @@ pub enum DataCommand {
     #[command(visible_alias = "set")]
     Put(PutArguments),
     Get(GetArguments),
-    #[command(visible_alias = "del", alias = "rm")]
+    #[command(
+        visible_alias = "del",
+        alias = "rm",
+        after_help = "To delete objects, use `quoit rm quoit://BUCKET/KEY`: see `quoit help buckets rm`."
+    )]
     Delete(DeleteArguments),
     #[command(alias = "incr")]
     Add(AddArguments),
@@ -137,7 +141,11 @@ pub enum DataCommand {
     Scan(ScanArguments),
     Keys(KeysArguments),
     Watch(WatchArguments),
-    #[command(visible_alias = "ls", alias = "table")]
+    #[command(
+        visible_alias = "ls",
+        alias = "table",
+        after_help = "To list objects, use `quoit ls quoit://BUCKET/PREFIX`: see `quoit help buckets ls`."
+    )]
     Tables(TablesArguments),
     #[command(alias = "indexes")]
     Index(IndexArguments),

@@ -12,6 +12,7 @@ mod addresses;
 mod answers;
 mod apply;
 mod init;
+mod naming;
 mod patience;
 mod plan;
 mod recover;
@@ -37,6 +38,7 @@ pub use self::stage::{
 pub(crate) use self::answers::{is_for_another, member_ids, newest_record};
 pub(crate) use self::apply::apply;
 pub(crate) use self::init::init;
+pub(crate) use self::naming::MemberName;
 pub(crate) use self::plan::show as plan;
 pub(crate) use self::recover::recover;
 pub(crate) use self::rescale::stage as stage_replicas;

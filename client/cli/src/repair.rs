@@ -9,12 +9,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quoit_client::{Client, StatusError};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::{NodeId, VnodeIndex};
+use quoit_ring::VnodeIndex;
 use serde_json::{Value, json};
 
 use self::losses::Losses;
 use crate::command;
 use crate::failure::CommandError;
+use crate::members::MemberName;
 use crate::output::{Output, confirm, note};
 
 /// The word that the user types to accept a loss.
@@ -52,7 +53,7 @@ enum RepairAction {
 struct AcceptLossArguments {
     /// The node that has lost its data.
     #[arg(long)]
-    node: NodeId,
+    node: MemberName,
     #[command(flatten)]
     selection: VnodeSelection,
     /// Do not ask for confirmation on a terminal.
@@ -90,9 +91,10 @@ async fn accept_loss(
     arguments: &AcceptLossArguments,
     output: Output,
 ) -> Result<(), CommandError> {
+    let node = arguments.node.id(client).await?;
     let vnode = vnode_of(client, arguments.selection.vnode)?;
-    if client.record().member(arguments.node).is_some() {
-        note(&Losses::ask(client).await.of_acceptance(arguments.node, vnode));
+    if client.record().member(node).is_some() {
+        note(&Losses::ask(client).await.of_acceptance(node, vnode));
         let question = format!("this cannot be undone; type `{CONFIRMATION}` to continue:");
         // Without a terminal, the name of the command is the confirmation: scripts rely on that.
         if !arguments.yes && confirm(&question, CONFIRMATION) == Some(false) {
@@ -101,7 +103,7 @@ async fn accept_loss(
             )));
         }
     }
-    let mut status = client.accept_loss(arguments.node, vnode).await.map_err(to_command_error)?;
+    let mut status = client.accept_loss(node, vnode).await.map_err(to_command_error)?;
     // The node stores the decision after it has answered, so ask until its status shows the change.
     // With `--vnode`, one virtual node less must be recovering; with `--all`, none may be left.
     let recovering_max =
@@ -111,7 +113,7 @@ async fn accept_loss(
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = client.status(arguments.node).await.map_err(to_command_error)?;
+        status = client.status(node).await.map_err(to_command_error)?;
     }
     if output.is_json() {
         output.json(&recovery_json(&status))
@@ -172,6 +174,8 @@ mod tests {
     use clap::Parser;
     use quoit_admin::sample;
 
+    use quoit_ring::NodeId;
+
     use super::*;
 
     #[derive(Debug, Parser)]
@@ -187,7 +191,8 @@ mod tests {
             panic!("another action");
         };
         assert_eq!(arguments.selection.all, arguments.selection.vnode.is_none());
-        Ok((arguments.node, arguments.selection.vnode))
+        let MemberName::Id(node) = arguments.node else { panic!("no id") };
+        Ok((node, arguments.selection.vnode))
     }
 
     #[test]

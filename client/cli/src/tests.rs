@@ -176,7 +176,7 @@ fn wrong_lines_are_refused_with_a_reason() {
         ("quoit ring --table t", "required"),
         ("quoit ring k --vnodes", "cannot be used with"),
         ("quoit join", "required"),
-        ("quoit leave 2", "write n and a number"),
+        ("quoit leave n/2", "such as n2, or its name"),
         ("quoit alter n3 --zone r2", "such as dc1/r2"),
         ("quoit alter n3 --capacity 0", "0 is not in 1.."),
         ("quoit recover", "--lost"),
@@ -221,7 +221,7 @@ fn every_command_says_what_it_does() {
         ("disks", "Show the data directories"),
         ("recover", "Continue a cluster"),
         ("access", "Give roles to clients"),
-        ("token", "Create and delete access tokens"),
+        ("token", "Create, list and delete access tokens"),
         ("serve", "Runs a node"),
     ] {
         let command = program.find_subcommand(name).expect("it is a subcommand");

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quoit_admin::{ClusterOverview, KnownChanges};
-use quoit_client::Client;
+use quoit_client::{Client, MembersError};
 
 use crate::failure::CommandError;
 use crate::output::Output;
@@ -45,6 +45,12 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     let patience = Duration::from_millis(arguments.patience_ms);
+    // Otherwise members that refuse this client would be shown as down.
+    if let Ok(Err(error @ MembersError::Forbidden { .. })) =
+        tokio::time::timeout(patience, client.members(None)).await
+    {
+        return Err(error.into());
+    }
     if output.is_json() || arguments.once || !std::io::stdout().is_terminal() {
         let overview = ClusterOverview::fetch(client, patience, &mut KnownChanges::default()).await;
         return match output.is_json() {

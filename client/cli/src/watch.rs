@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::FutureExt;
 use quoit_admin::Notation;
-use quoit_client::Client;
 use quoit_client::feed::{Start, Watch, WatchError};
+use quoit_client::{Client, ReadError};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tokio::time::timeout;
@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use self::bookmark::Bookmark;
 use self::lines::Lines;
 use crate::arguments::to_bytes;
-use crate::failure::{CommandError, one_line};
+use crate::failure::{CommandError, one_line, refuses_certificate};
 use crate::output::{Output, note};
 use crate::tables;
 
@@ -125,7 +125,9 @@ async fn follow(
         }
         bookmark.advance(cursor, || output.bytes(text.as_bytes()))?;
         match next {
-            Some(Err(error)) if !error.is_transient() => return Ok(Some(error)),
+            Some(Err(error)) if !error.is_transient() || is_locked_out(&error) => {
+                return Ok(Some(error));
+            }
             Some(Err(error)) if !std::mem::replace(&mut is_failing, true) => {
                 note(&format!("quoit: {}; the watch goes on trying", one_line(&error)));
             }
@@ -133,6 +135,11 @@ async fn follow(
         }
     }
     Ok(None)
+}
+
+/// Whether the nodes refuse the certificate of this client, so that waiting does not help.
+fn is_locked_out(error: &WatchError) -> bool {
+    matches!(error, WatchError::Read(ReadError::Unreachable { trail }) if refuses_certificate(trail))
 }
 
 /// Completes when the reader of a pipe has gone. Otherwise `quoit watch | head -1` would wait for another event.

@@ -3,7 +3,7 @@
 //! A new volume gets a table with its name, which its snapshots and clones share. So a clone is searched in all tables that the client may
 //! read. `TABLE/NAME` names the table too.
 
-use quoit_cli::{CommandError, command};
+use quoit_cli::{CommandError, command, note};
 use quoit_client::TableKind;
 use quoit_client::{Client, Table};
 use quoit_volumes::{Error, Image, Volumes, check_name};
@@ -50,13 +50,21 @@ pub(crate) async fn find_table(client: &Client, written: &str) -> Result<Volumes
     }
 }
 
-/// Refuses the name for a new volume of `table` if another table has such a volume.
+/// Refuses the name for a clone in `table` if another table has such a volume. The name of a table is always free for its own volume,
+/// so the clone of a tenant cannot block it.
 pub async fn check_free(client: &Client, name: &str, table: &str) -> Result<(), CommandError> {
     check_name(name).map_err(failure)?;
-    match search(client, name).await?.iter().any(|it| it.table.name() != table) {
-        true => Err(failure(Error::Exists(name.to_owned()))),
-        false => Ok(()),
+    for other in
+        search(client, name).await?.iter().map(|it| it.table.name()).filter(|it| *it != table)
+    {
+        if name != table {
+            return Err(failure(Error::Exists(name.to_owned())));
+        }
+        note(&format!(
+            "the table {other} has a clone with this name: write {other}/{name} for that one"
+        ));
     }
+    Ok(())
 }
 
 /// All that a name may mean. The table with the volume's own name has priority.
@@ -64,11 +72,14 @@ async fn search(client: &Client, written: &str) -> Result<Vec<Found>, CommandErr
     let volume = written.split('@').next().unwrap_or(written);
     let (table, name) = written.split_once('/').unwrap_or((volume, written));
     let named = |all: Vec<Found>| Vec::from_iter(all.into_iter().filter(|it| it.name == name));
-    let own = match client.record().table(table).is_some_and(|it| it.kind() == TableKind::Volumes) {
-        true => named(in_table(client, table).await?),
-        false => Vec::new(),
-    };
-    Ok(if own.is_empty() && name == written { named(all(client).await?) } else { own })
+    let is_table = client.record().table(table).is_some_and(|it| it.kind() == TableKind::Volumes);
+    let own = if is_table { in_table(client, table).await.map(named) } else { Ok(Vec::new()) };
+    // The table of another tenant must not hide this client's clone.
+    if name != written || !matches!(own.as_deref(), Ok([]) | Err(CommandError::Forbidden(_))) {
+        return own;
+    }
+    let elsewhere = named(all(client).await?);
+    if elsewhere.is_empty() { own } else { Ok(elsewhere) }
 }
 
 /// The volumes and snapshots of all tables that the client may read.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::access::{Access, AccessChange, TENANTS_SINCE};
 use quoit_ring::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -27,7 +27,10 @@ impl Describe for AskAccess {
     fn facts(&self) -> Facts<'_> {
         let is_write = matches!(self.action, AccessAction::Change(_));
         Facts {
-            version_min: ACCESS_SINCE,
+            version_min: match &self.action {
+                AccessAction::Change(change) if change.is_for_tenants() => TENANTS_SINCE,
+                _ => ACCESS_SINCE,
+            },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.
@@ -70,7 +73,7 @@ pub enum AccessAction {
 pub enum FileQuestion {
     /// The rules in the node's configuration, its file of tokens and its lists of revoked certificates.
     Rules,
-    /// A new access token for the client with this name, derived from the cluster secret. The token becomes valid when the
+    /// A new access token for the client with this name, derived from the token secret. The token becomes valid when the
     /// rules of the answer are added to the record.
     NewToken(String),
 }

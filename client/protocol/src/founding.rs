@@ -15,8 +15,8 @@ use std::net::SocketAddr;
 
 use quoit_ring::layout::separated;
 use quoit_ring::{
-    Applicant, ClusterId, ClusterRecord, NodeId, NodeName, RingKey, VnodeCount, assignment,
-    check_spelling,
+    Applicant, ClusterId, ClusterRecord, NodeId, NodeName, RingKey, ShardCount, VnodeCount,
+    assignment, check_spelling,
 };
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,23 @@ pub struct Vacancy {
     pub applicant: Applicant,
     /// The genesis that is durable at the node.
     pub genesis: Option<ClusterRecord>,
+    /// `None` if the node or the command is of a release before [`Abilities::SINCE`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub abilities: Option<Abilities>,
+}
+
+/// What an empty node can run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abilities {
+    /// The newest peer protocol.
+    pub version: u16,
+    /// The number of shards that fits its cores and disks.
+    pub shards: ShardCount,
+}
+
+impl Abilities {
+    /// The oldest client protocol with this part of a [`Vacancy`].
+    pub const SINCE: u16 = 8;
 }
 
 /// What the command has found at one address.
@@ -77,6 +94,8 @@ pub struct Founder {
     pub vnodes: VnodeCount,
     /// Number of owners of each virtual node.
     pub replication: u8,
+    /// Number of shards; `None` for the number that fits the smallest node.
+    pub shards: Option<ShardCount>,
     /// A random key. It also tells this command's genesis from all others.
     pub ring_key: RingKey,
 }
@@ -192,6 +211,11 @@ impl Founder {
                 .and_then(|record| separated(record, replication))
                 .map_err(|error| error.to_string())?;
         numbered().for_each(|(id, applicant)| record.names_mut().set(id, applicant.naming()));
+        let abilities = || nodes.values().map(|(_, vacancy)| vacancy.abilities);
+        let fitting = abilities().map(|it| Some(it?.shards)).min().flatten();
+        record.begin_with_shards(self.shards.or(fitting).unwrap_or(ShardCount::ONE));
+        record
+            .require_version(abilities().map(|it| Some(it?.version)).min().flatten().unwrap_or(0));
         Ok(record)
     }
 }

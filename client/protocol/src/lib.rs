@@ -29,6 +29,7 @@ mod repair;
 pub mod rights;
 pub mod schema;
 pub mod seen;
+pub mod share;
 pub mod snapshot;
 pub mod status;
 mod table_change;

@@ -105,6 +105,16 @@ impl ClientRequest {
 }
 
 impl ClientResponse {
+    /// The size of the value that a step has read or written as a whole, although neither its request nor this answer need contain it.
+    pub fn touched_size(&self, step: usize) -> usize {
+        let size_bytes = match self {
+            Self::Edited(edited) => edited.items.as_ref().map(|it| it.size_bytes),
+            Self::Transacted(answer) => answer.results.get(step).map(|it| it.size_bytes),
+            _ => None,
+        };
+        size_bytes.unwrap_or(0) as usize
+    }
+
     /// The size of the keys and values that answer one of [`ClientRequest::step_sizes`].
     pub fn step_size(&self, step: usize) -> usize {
         match self {

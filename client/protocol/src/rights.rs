@@ -14,6 +14,7 @@ use quoit_ring::{ClusterRecord, TableId};
 
 use crate::ClientRequest;
 use crate::facts::Needs;
+use crate::share::{Tenant, leaves_room};
 use crate::transaction::Step;
 
 /// The name and the permissions of a client.
@@ -25,6 +26,9 @@ pub struct Rights {
     /// The role in all tables.
     everywhere: Role,
     tables: BTreeMap<String, Role>,
+    /// The roles in all tables whose names have a certain beginning.
+    prefixes: Vec<(String, Role)>,
+    tenant: Tenant,
 }
 
 /// The permission that a request needs.
@@ -47,8 +51,11 @@ pub enum Need<'a> {
 impl Rights {
     /// The permissions of several grants together.
     pub fn new(name: impl Into<String>, grants: &[Grant]) -> Self {
+        let name = name.into();
         let mut rights = Self {
-            name: name.into(),
+            tenant: Tenant::of(&name),
+            name,
+            prefixes: Vec::new(),
             is_of_node: false,
             everywhere: Role::None,
             tables: BTreeMap::new(),
@@ -58,6 +65,13 @@ impl Rights {
                 rights.everywhere = rights.everywhere.max(*role);
             }
             for table in tables {
+                if let Some(prefix) = Grant::prefix_of(table) {
+                    // Earlier releases took a star alone for a name, so it must give no rights.
+                    rights
+                        .prefixes
+                        .extend((!prefix.is_empty()).then(|| (prefix.to_owned(), *role)));
+                    continue;
+                }
                 let there = rights.tables.entry(table.clone()).or_default();
                 *there = (*there).max(*role);
             }
@@ -88,20 +102,34 @@ impl Rights {
 
     /// The client's role in a table.
     pub fn role_in(&self, table: &str) -> Role {
-        self.tables.get(table).copied().unwrap_or_default().max(self.everywhere)
+        let by_prefix = self.prefixes.iter().filter(|(prefix, _)| table.starts_with(prefix));
+        by_prefix
+            .map(|(_, role)| *role)
+            .chain(self.tables.get(table).copied())
+            .fold(self.everywhere, Role::max)
+    }
+
+    /// Whether the client may see the keys that monitoring shows, such as hot keys.
+    pub fn sees_all_keys(&self) -> bool {
+        self.everywhere >= Role::ReadOnly
+    }
+
+    /// The client, as the pools of a node count it.
+    pub fn tenant(&self) -> Tenant {
+        self.tenant
     }
 
     /// Checks a permission. Returns the reason for a refusal, or `None` if the client has the permission.
     pub fn refuse(&self, need: Need<'_>) -> Option<String> {
-        let has_any =
-            self.everywhere > Role::None || self.tables.values().any(|role| *role > Role::None);
+        let mut roles = self.tables.values().chain(self.prefixes.iter().map(|(_, role)| role));
+        let has_any = self.everywhere > Role::None || roles.any(|role| *role > Role::None);
         let (what, table, needed, had) = match need {
             Need::Connect if has_any => return None,
             Need::Connect => ("use this cluster", None, Role::ReadOnly, Role::None),
             Need::Read(table) => ("read", Some(table), Role::ReadOnly, self.role_in(table)),
             Need::Write(table) => ("write to", Some(table), Role::ReadWrite, self.role_in(table)),
             Need::Change(table) => ("make or drop", Some(table), Role::Admin, self.role_in(table)),
-            Need::Observe => ("see how nodes are", None, Role::ReadOnly, self.everywhere),
+            Need::Observe => ("see how nodes are", None, Role::Monitor, self.everywhere),
             Need::Operate => ("tell nodes what to do", None, Role::Admin, self.everywhere),
         };
         if had >= needed {
@@ -146,7 +174,29 @@ impl Rights {
                 return Some(reason);
             }
         }
-        refuse(message.facts().needs)
+        let needs = message.facts().needs;
+        refuse(needs).or_else(|| match needs {
+            Needs::Other(Need::Change(table)) => self.refuse_new_table(table, record?),
+            _ => None,
+        })
+    }
+
+    /// Keeps a client with a role for a prefix from creating all tables that a cluster can have.
+    pub fn refuse_new_table(&self, table: &str, record: &ClusterRecord) -> Option<String> {
+        if self.everywhere == Role::Admin
+            || self.prefixes.is_empty()
+            || record.table(table).is_some()
+        {
+            return None;
+        }
+        let held =
+            record.visible_tables().filter(|it| self.role_in(&it.name) == Role::Admin).count();
+        (!leaves_room(held, record.free_tables())).then(|| {
+            format!(
+                "{} has {held} tables, and the rest is for other clients: drop one first",
+                self.name
+            )
+        })
     }
 }
 

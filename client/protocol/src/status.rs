@@ -23,6 +23,13 @@ pub const ROLES_FINGERPRINT: &str = "roles_fingerprint";
 /// Name of the entry with a fingerprint of the certificates that the node's files revoke.
 pub const REVOKED_FINGERPRINT: &str = "revoked_fingerprint";
 
+/// Name of the entry that is 1 if the node serves data by HTTP, and otherwise 0.
+pub const SERVES_HTTP: &str = "serves_http";
+/// The same for the S3 endpoint.
+pub const SERVES_S3: &str = "serves_s3";
+/// The same for the settings with which a node makes backups.
+pub const SERVES_BACKUPS: &str = "serves_backups";
+
 /// Name of the entry with the limit of refills while clients are active, in bytes per second.
 pub const REFILL_RATE_MAX: &str = "refill_bytes_per_second_max";
 /// Name of the entry with the sum of the rates of each shard's last large refill, in bytes per second.

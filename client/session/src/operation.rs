@@ -89,6 +89,17 @@ impl Request {
         &self.message
     }
 
+    /// The end of a request that is refused before it is sent. If it repeats a change, an earlier operation may have made that. Then even
+    /// this refusal must not say that the change is not done (invariant 7).
+    pub fn unsent(&self, error: OperationError) -> (OperationError, Service) {
+        let change = self.repeated_change();
+        let error = match change {
+            Some(_) => error.into_unknown(0, 0, Trail::default()),
+            None => error,
+        };
+        (error, Service { change, transaction: self.transaction_id(change), ..Service::default() })
+    }
+
     pub(crate) fn is_write(&self) -> bool {
         self.message.facts().is_write
     }

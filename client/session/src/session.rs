@@ -11,7 +11,7 @@ use crate::peer::{Peer, PeerId, Peers};
 use crate::pending::{Attempt, Pending, Phase};
 use crate::random::Random;
 use crate::throttling::{Line, LineId};
-use crate::{Answer, Instant, Operation, OperationError, OperationId, Seed, Service, Trail};
+use crate::{Answer, Instant, Operation, OperationError, OperationId, Seed, Service};
 
 /// Settings of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -274,17 +274,9 @@ impl Session {
         let is_watch = what.request.is_watch();
         let alike = if is_watch { self.watching } else { self.operations.len() - self.watching };
         if alike >= in_flight_max {
-            // If the caller repeats a change, an earlier operation may have made it. Then even this refusal must not
-            // say that the change is not done (invariant 7).
-            let change = what.request.repeated_change();
-            let error = OperationError::Overloaded { in_flight_max };
-            let outcome = Err(match change {
-                Some(_) => error.into_unknown(0, 0, Trail::default()),
-                None => error,
-            });
-            let transaction = what.request.transaction_id(change);
-            let service = Service { change, transaction, ..Service::default() };
-            effects.push(Effect::Complete { operation: id, outcome, service });
+            let (error, service) =
+                what.request.unsent(OperationError::Overloaded { in_flight_max });
+            effects.push(Effect::Complete { operation: id, outcome: Err(error), service });
             return;
         }
         self.watching += usize::from(is_watch);

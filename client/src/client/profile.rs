@@ -43,6 +43,7 @@ pub struct Profile {
     pub(crate) other_datacenters: Option<bool>,
     pub(crate) throttling: Option<Throttling>,
     pub(crate) admission: Option<Admission>,
+    pub(crate) gate: Option<super::gate::SharedGate>,
 }
 
 impl Profile {
@@ -165,6 +166,7 @@ impl Profile {
             other_datacenters: self.other_datacenters.or(wider.other_datacenters),
             throttling: self.throttling.or(wider.throttling),
             admission: self.admission.or_else(|| wider.admission.clone()),
+            gate: self.gate.or_else(|| wider.gate.clone()),
         }
     }
 

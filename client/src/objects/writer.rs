@@ -76,6 +76,12 @@ impl<D: Digest> Writer<D> {
         self.upload.get().write(&bytes).await
     }
 
+    /// See [`Upload::set_ahead`].
+    #[doc(hidden)]
+    pub fn set_ahead(&mut self, chunks: usize) {
+        self.upload.get().set_ahead(chunks);
+    }
+
     /// Adds all bytes of a reader, and finishes.
     ///
     /// # Errors

@@ -159,13 +159,16 @@ impl TableSizes {
     }
 
     /// The size that counts for [`Quota::bytes_max`](crate::Quota::bytes_max): that of a table and its hidden tables, in all replicas.
-    /// The decisions of transactions do not count: they expire by themselves, and nobody can delete them.
+    /// Quoit's own records do not count, because no tenant can delete them: decisions, the backlog of a code, and a log without a feed.
     pub fn stored_bytes(&self, record: &ClusterRecord, table: &Table) -> Option<u64> {
         let stored = |id| {
             let replicas = record.replica_count(VnodeIndex(0), table.placement_of(id));
             Some(self.get(id)?.bytes.saturating_mul(replicas as u64))
         };
-        let mut counted = table.with_hidden_tables().filter(|id| Some(*id) != table.decisions);
+        let idle_log = table.tracking.as_ref().filter(|it| it.feeds.is_empty()).map(|it| it.log);
+        let backlog = table.code().map(|_| Companion::Backlog.of(table.id));
+        let own = [table.decisions, idle_log, backlog];
+        let mut counted = table.with_hidden_tables().filter(|id| !own.contains(&Some(*id)));
         counted.try_fold(0_u64, |sum, id| Some(sum.saturating_add(stored(id)?)))
     }
 

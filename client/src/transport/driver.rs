@@ -66,6 +66,7 @@ struct PendingReply {
     reply: oneshot::Sender<Ended>,
     since: Instant,
     kind: Kind,
+    place: Option<crate::client::gate::Place>,
 }
 
 impl Driver {
@@ -183,12 +184,14 @@ impl Driver {
             match command {
                 // The caller has dropped the operation before it was sent.
                 Command::Submit { reply, .. } if reply.is_closed() => {}
-                Command::Submit { operation: what, reply } => {
+                Command::Submit { operation: what, reply, place } => {
                     self.operation_last += 1;
                     let operation = OperationId(self.operation_last);
                     let kind = Kind::of(&what.request);
-                    self.replies
-                        .insert(operation, PendingReply { reply, since: self.clock.now(), kind });
+                    self.replies.insert(
+                        operation,
+                        PendingReply { reply, since: self.clock.now(), kind, place },
+                    );
                     self.handle(Event::Submitted { operation, what });
                 }
                 Command::Metrics { reply } => {
@@ -331,7 +334,8 @@ impl Driver {
         outcome: Result<Answer, OperationError>,
         service: Service,
     ) {
-        let PendingReply { reply, since, kind } = pending;
+        let PendingReply { reply, since, kind, place } = pending;
+        drop(place);
         let took_us = now.since_us(since);
         self.metrics.count(kind, &outcome, &service, took_us);
         tracing::trace!(?kind, took_us, attempts = service.trail.attempts, coordinator = ?service.coordinator, is_done = outcome.is_ok(), "a request ended");

@@ -16,7 +16,7 @@ pub struct AccessSettings {
     pub default_role: Option<Role>,
     /// `[[access.clients]]`: roles by the client's name. They replace the roles in the client's certificate.
     pub clients: BTreeMap<String, Vec<Grant>>,
-    /// `secret_file`: the cluster secret, from which access tokens are derived. Default: `cluster.secret` beside the
+    /// `secret_file`: the token secret, from which access tokens are derived. Default: `cluster.secret` beside the
     /// node's key, if that file exists.
     pub secret_file: Option<PathBuf>,
 }

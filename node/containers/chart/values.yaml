@@ -25,6 +25,8 @@ init: install
 upgradeUnready: false
 # The number of virtual nodes of a new cluster, a power of two. It cannot be changed later.
 vnodes: 1024
+# The number of shards of a new cluster, a power of two. With 0, it fits the cores that the pods may use.
+shards: 0
 
 # Whoever has the cluster's secret is its authority. By default the chart creates one, and keeps it after an uninstall.
 secret:
@@ -37,7 +39,7 @@ secret:
 clusterId: ""
 
 http:
-  # Whether nodes serve data: /v1, the DynamoDB API and the web page. Callers need HTTPS and a token.
+  # Whether nodes serve data: /v1, the APIs of DynamoDB and S3, and the web page. Callers need HTTPS and a token.
   data: true
   # A Secret of the type kubernetes.io/tls. Without it and certManager.https, the chart creates a certificate.
   existingSecret: ""
@@ -59,7 +61,15 @@ certManager:
 service:
   type: ClusterIP
   port: 7201
+  s3Port: 7271
   annotations: {}
+
+networkPolicy:
+  # Whether nodes take traffic only from the pods of this release, and from `from`.
+  enabled: false
+  # The applications, load balancers and Prometheus, as peers of a NetworkPolicy:
+  #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: shop } }
+  from: []
 
 persistence:
   size: 10Gi

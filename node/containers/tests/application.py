@@ -1,5 +1,6 @@
 """An application that uses a cluster by HTTPS. It never repeats a request, so every failure shows."""
 
+import hashlib
 import http.client
 import json
 import random
@@ -15,6 +16,8 @@ from pathlib import Path
 from host import expect, run, say, wait_for
 
 PORT = 7201
+S3_PORT = 7271
+EMPTY_SHA256 = hashlib.sha256().hexdigest()
 # Pause between two rounds of a write, an addition and a read.
 PAUSE_SECONDS = 0.15
 
@@ -63,7 +66,7 @@ class Application:
         return text
 
     def create_tables(self) -> None:
-        """Creates the tables, and checks that both APIs answer the client, and nobody else."""
+        """Creates the tables, and checks that all APIs answer the client, and nobody else."""
         self.must("PUT", "values", "{}")
         self.must("PUT", "sums", '{"policy": "register"}')
         expect(self.ask("GET", "values", token="0" * 64)[0] == 401, "a wrong token is accepted")
@@ -73,6 +76,11 @@ class Application:
         url = f"https://{self.host}:{PORT}/"
         answer = run("curl", "-sS", *target, *server, *signature, "-d", "{}", url, stdin=f"user = shop:{self.token}")
         expect("TableNames" in json.loads(answer), f"the DynamoDB API answers {answer}")
+        server = ["--cacert", str(self.authority), "--resolve", f"{self.host}:{S3_PORT}:{self.addresses()[0]}"]
+        signature = ["--aws-sigv4", "aws:amz:local:s3", "--config", "-", "-H", f"x-amz-content-sha256: {EMPTY_SHA256}"]
+        url = f"https://{self.host}:{S3_PORT}/"
+        answer = run("curl", "-sS", *server, *signature, url, stdin=f"user = shop:{self.token}")
+        expect("ListAllMyBucketsResult" in answer, f"the S3 API answers {answer}")
 
     def work(self) -> None:
         key = str(len(self._written))

@@ -4,7 +4,7 @@ import json
 import secrets
 import subprocess
 
-from application import PORT, Application
+from application import PORT, S3_PORT, Application
 from control_plane import CORE, NAMESPACE, Object
 from host import CONTAINERS, expect, run, say, wait_for
 from kubelet import Kubelet, Pod
@@ -55,8 +55,8 @@ class Release:
         """An application that follows NOTES.txt."""
         authority = self.kubelet.image.folders.scratch / f"{self.name}.crt"
         authority.write_text(self.kubelet.api.call("GET", f"{CORE}/configmaps/{self.name}-authority")["data"]["ca.crt"])
-        (port,) = self.kubelet.api.call("GET", f"{CORE}/services/{self.name}")["spec"]["ports"]
-        expect(port["port"] == PORT, "the Service has another port")
+        ports = self.kubelet.api.call("GET", f"{CORE}/services/{self.name}")["spec"]["ports"]
+        expect([it["port"] for it in ports] == [PORT, S3_PORT], "the Service has other ports")
         token = self.quoit("token create shop --role admin")
         shop = Application(
             f"{self.name}.{NAMESPACE}.svc", lambda: self.kubelet.ready_addresses(self.name), authority, token

@@ -133,15 +133,13 @@ class Pod:
                 self.is_ready = verdict
                 self._report("Running")
         self.is_ready = False
-        self._stop(spec, container)
+        self._stop(container)
 
-    def _stop(self, spec: Object, container: Container) -> None:
+    def _stop(self, container: Container) -> None:
         if self.is_lost:
             container.stop(0)
             return
-        pause = spec["lifecycle"]["preStop"]["sleep"]["seconds"]
-        time.sleep(pause)
-        code = container.stop(self._spec["terminationGracePeriodSeconds"] - pause)
+        code = container.stop(self._spec["terminationGracePeriodSeconds"])
         expect(code == 0, f"{self.name} has not stopped well: {container.describe()}")
 
     def _settings(self, spec: Object, sandbox: Sandbox) -> Settings:

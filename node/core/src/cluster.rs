@@ -165,6 +165,13 @@ impl Cluster {
         self.liveness.older_than(version).all(|node| !self.is_member(node))
     }
 
+    /// Whether each member is known to speak this version of the peer protocol.
+    pub(crate) fn have_all_spoken(&self, version: u16) -> bool {
+        let has_spoken = |node| node == self.own() || self.liveness.has_spoken(node, version);
+        self.consensus.current().is_some_and(|record| record.version() >= version)
+            || self.consensus.members().all(has_spoken)
+    }
+
     /// Whether calls get receipts and fences. A coordinator of an earlier release would ignore both.
     pub(crate) fn has_fences(&self) -> bool {
         self.has_none_before(ATTEMPTS_SINCE)

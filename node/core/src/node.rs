@@ -33,6 +33,7 @@ mod sweeps;
 mod tables;
 mod timings;
 mod transactions;
+mod versions;
 mod watches;
 
 use std::collections::BTreeMap;

@@ -36,7 +36,7 @@ fn id_of(bytes: &[u8]) -> (u64, u64) {
 
 /// The number of the attempt, from `amz-sdk-request: attempt=2; max=3`. Older SDKs count their repetitions instead:
 /// `amz-sdk-retry: 1/25/500`.
-fn number(headers: &HeaderMap) -> Option<u32> {
+pub(crate) fn number(headers: &HeaderMap) -> Option<u32> {
     let text = |name| headers.get(name)?.to_str().ok();
     if let Some(request) = text("amz-sdk-request") {
         let attempt = request.split(';').find_map(|part| part.trim().strip_prefix("attempt="))?;

@@ -10,9 +10,8 @@ use hyper::{Method, StatusCode};
 use quoit_client::NodeId;
 use quoit_gateway::{
     Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, HttpRequest, HttpResponse,
-    SignedRequest, TraceParent, TracedCall, discard_body, holding,
+    SignedRequest, TraceParent, TracedCall, discard_body,
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::attempt;
 use crate::context::{Context, Shared};
@@ -41,7 +40,7 @@ pub struct DynamoDb {
 /// What a request leaves behind for its answer and its span.
 #[derive(Default)]
 struct Progress {
-    permit: Option<OwnedSemaphorePermit>,
+    is_admitted: bool,
     table: Option<String>,
 }
 
@@ -74,7 +73,13 @@ impl DynamoDb {
                 "This node serves no data by HTTP: set http.data = true, or ask another node";
             return Err(Error::new(Kind::AccessDenied, message));
         }
-        let signed = gateway.read_signed(caller, request, SERVICE, BODY_BYTES_MAX).await?;
+        let repeats_write = entry.as_ref().is_ok_and(|it| it.is_write)
+            && attempt::number(request.headers()) > Some(1);
+        let signed = gateway.read_signed(caller, request, SERVICE, BODY_BYTES_MAX).await;
+        let signed = signed.map_err(|refusal| match Error::from(refusal) {
+            error if repeats_write && is_passing(&error) => may_be_done(&error),
+            error => error,
+        })?;
         // The body keeps its share of the memory until the end, in place of what is decoded from it.
         let (SignedRequest { requester, head, body }, entry) = (signed, entry?);
         let attempt = entry
@@ -94,7 +99,8 @@ impl DynamoDb {
         };
         let mut only_reads = false;
         let run = async {
-            progress.permit = Some(gateway.admit()?);
+            context.requester.admit()?;
+            progress.is_admitted = true;
             let operation = (entry.validate)(&body.bytes)?;
             only_reads = operation.only_reads();
             operation.run(&context).await
@@ -133,7 +139,7 @@ impl Endpoint for DynamoDb {
         let outcome = outcome(result.as_ref().err().map(Error::cause));
         gateway.host().count_operation(&FinishedOperation { api: SERVICE, name, outcome, took });
         // Only clients that are authenticated and admitted may cause spans.
-        if let Some(TraceParent { trace, span }) = trace.filter(|_| progress.permit.is_some()) {
+        if let Some(TraceParent { trace, span }) = trace.filter(|_| progress.is_admitted) {
             let (request_id, error) = (request_id.clone(), failure.map(Kind::name));
             gateway.host().report(FinishedRequest {
                 trace,
@@ -147,31 +153,38 @@ impl Endpoint for DynamoDb {
                 took,
             });
         }
-        // The answer takes memory until it is sent: keep the permit until then.
-        holding(reply::response(result, request_id), progress.permit)
+        reply::response(result, request_id)
     }
 }
 
 /// Converts the failure of an attempt that is certainly not done, if an earlier attempt of its call may be done. The client
 /// sees only the error of its last attempt.
 fn consider_earlier_attempts(error: Error, context: &Context<'_>) -> Error {
-    let is_not_done = matches!(
+    match context.attempt {
+        Some(attempt)
+            if is_passing(&error) && context.shared.calls.note_not_done(attempt, context.now()) =>
+        {
+            may_be_done(&error)
+        }
+        _ => error,
+    }
+}
+
+/// Whether an error says "not done" for a reason that an earlier attempt need not have met.
+fn is_passing(error: &Error) -> bool {
+    matches!(
         error.kind,
         Kind::Throttling
             | Kind::ProvisionedThroughputExceeded
             | Kind::ItemCollectionSizeLimitExceeded
             | Kind::ServiceUnavailable
-    );
-    match context.attempt {
-        Some(attempt)
-            if is_not_done && context.shared.calls.note_not_done(attempt, context.now()) =>
-        {
-            let message =
-                format!("An earlier attempt of this call may be done. This one: {}", error.message);
-            Error::new(Kind::InternalServer, message)
-        }
-        _ => error,
-    }
+    )
+}
+
+fn may_be_done(error: &Error) -> Error {
+    let message =
+        format!("An earlier attempt of this call may be done. This one: {}", error.message);
+    Error::new(Kind::InternalServer, message)
 }
 
 /// The label in metrics.

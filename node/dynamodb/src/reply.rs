@@ -4,10 +4,9 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use quoit_gateway::{HttpResponse, holding};
+use quoit_gateway::{HttpResponse, Share, holding};
 use quoit_items::Item;
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::capacity::ConsumedCapacity;
 use crate::context::Context;
@@ -26,7 +25,7 @@ pub(crate) const ANSWER_BYTES_FREE: usize = 1 << 20;
 pub(crate) struct Reply {
     json: Bytes,
     /// The share of the gateway's memory that a large answer keeps until it is sent.
-    memory: Vec<OwnedSemaphorePermit>,
+    memory: Vec<Share>,
 }
 
 impl Reply {
@@ -48,14 +47,14 @@ impl Reply {
         Self { json: json.into(), memory: Vec::new() }
     }
 
-    pub(crate) fn holding(self, memory: Vec<OwnedSemaphorePermit>) -> Self {
+    pub(crate) fn holding(self, memory: Vec<Share>) -> Self {
         Self { memory, ..self }
     }
 
     /// Takes the share of the gateway's memory that a large answer needs.
     pub(crate) fn reserve(&mut self, context: &Context<'_>) -> Result<(), Error> {
         if self.json.len() > ANSWER_BYTES_FREE {
-            self.memory.push(context.requester.body_memory().reserve(self.json.len() as u64)?);
+            self.memory.push(context.requester.reserve(self.json.len() as u64)?);
         }
         Ok(())
     }

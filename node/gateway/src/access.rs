@@ -27,8 +27,8 @@ use quoit_certificates::bearer::bearer;
 use quoit_certificates::roles::AccessRules;
 use quoit_protocol::access::TokenText;
 use quoit_protocol::rights::{Grant, Rights, Role};
-use quoit_ring::ClusterId;
 use quoit_ring::access::{Access as Recorded, AccessToken};
+use quoit_ring::{ClusterId, WallTime};
 use rustls::pki_types::CertificateDer;
 
 use crate::Refusal;
@@ -71,13 +71,26 @@ pub(crate) struct Remote {
     /// The verified chain of certificates, the client's own first. Empty if the client has shown none, or if client
     /// certificates are not configured.
     pub(crate) certificates: Arc<[CertificateDer<'static>]>,
+    /// When the first of these certificates expires.
+    pub(crate) expires: Option<WallTime>,
+}
+
+/// What a client has proved.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Credential {
+    /// The certificate of its connection.
+    Certificate,
+    /// The token with this hash.
+    Token([u8; 32]),
+    /// Nothing but that it is a program on this host.
+    Local,
 }
 
 /// The client of a signed request, as far as the head of the request shows it.
 #[derive(Debug)]
 pub(crate) enum Signatory<'a> {
-    /// The client has these rights, whatever the signature is.
-    Known(Rights),
+    /// The client has this credential, whatever the signature is.
+    Known(Credential),
     /// The signature must have been made with one of these tokens. There may be none.
     OneOf(Vec<&'a AccessToken>),
 }
@@ -121,7 +134,7 @@ impl Access {
         Self { rules, cluster: Some(cluster), ..self }
     }
 
-    /// The rights of a request's client, or the reason why the client is not accepted. `shown` is the request's token.
+    /// The credential of a request's client, or the reason why the client is not accepted. `shown` is the request's token.
     pub(crate) fn check(
         &self,
         recorded: &Recorded,
@@ -129,16 +142,16 @@ impl Access {
         shown: Option<&[u8]>,
         headers: &HeaderMap,
         uri: &Uri,
-    ) -> Result<Rights, Refusal> {
-        if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
-            return Ok(self.rights_of(recorded, certificate));
+    ) -> Result<Credential, Refusal> {
+        if self.by_certificate && !remote.certificates.is_empty() {
+            return Ok(Credential::Certificate);
         }
         if let Some(token) = shown.and_then(|token| self.find(recorded, token)) {
-            return Ok(self.rights_of_token(recorded, token));
+            return Ok(Credential::Token(token.hash));
         }
         if self.admits_as_local(recorded, shown.is_some()) {
             check_local_host(headers, uri)?;
-            return Ok(self.rules.rights_by_name(recorded, LOCAL, None));
+            return Ok(Credential::Local);
         }
         let detail = match (!self.wants_token() && !recorded.uses_tokens, self.by_certificate) {
             (true, _) => "send a client certificate",
@@ -156,8 +169,8 @@ impl Access {
         id: &str,
         check_local: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<Signatory<'a>, Refusal> {
-        if let Some(certificate) = remote.certificates.first().filter(|_| self.by_certificate) {
-            return Ok(Signatory::Known(self.rights_of(recorded, certificate)));
+        if self.by_certificate && !remote.certificates.is_empty() {
+            return Ok(Signatory::Known(Credential::Certificate));
         }
         // The record replaces a line of the file that has the same token, also if the names differ.
         let is_replaced =
@@ -168,7 +181,7 @@ impl Access {
         // SDKs cannot leave out the signature. So the id `local` stands for a caller without a token.
         if tokens.is_empty() && self.admits_as_local(recorded, id != LOCAL) {
             check_local()?;
-            return Ok(Signatory::Known(self.rules.rights_by_name(recorded, LOCAL, None)));
+            return Ok(Signatory::Known(Credential::Local));
         }
         Ok(Signatory::OneOf(tokens))
     }
@@ -178,8 +191,33 @@ impl Access {
         if self.only_encrypted && !remote.encrypted { Err(Refusal::HttpsRequired) } else { Ok(()) }
     }
 
-    pub(crate) fn rights_of_token(&self, recorded: &Recorded, token: &AccessToken) -> Rights {
-        self.rules.rights_by_name(recorded, &token.name, token.grants.as_deref())
+    /// The rights that a credential gives under these rules, and when it expires.
+    pub(crate) fn judge(
+        &self,
+        recorded: &Recorded,
+        remote: &Remote,
+        credential: Credential,
+    ) -> Result<(Rights, Option<WallTime>), Refusal> {
+        let judged = match credential {
+            Credential::Certificate => {
+                remote.certificates.first().map(|it| (self.rights_of(recorded, it), remote.expires))
+            }
+            Credential::Token(hash) => {
+                let token = recorded.tokens.iter().chain(&self.tokens).find(|it| it.hash == hash);
+                token.map(|it| {
+                    (
+                        self.rules.rights_by_name(recorded, &it.name, it.grants.as_deref()),
+                        it.expires,
+                    )
+                })
+            }
+            Credential::Local => self
+                .admits_as_local(recorded, false)
+                .then(|| (self.rules.rights_by_name(recorded, LOCAL, None), None)),
+        };
+        judged.ok_or(Refusal::Unauthenticated(
+            "the credentials of this request are no longer accepted",
+        ))
     }
 
     /// Whether a caller without valid credentials is accepted under the name `local`.
@@ -247,7 +285,10 @@ fn read_tokens(path: &Path) -> Result<Vec<(TokenText, AccessToken)>, TokenError>
         let (hash, name) = (token_hash(token.as_bytes()), name.to_owned());
         // Of several lines with one token, the last counts.
         tokens.retain(|(_, earlier): &(_, AccessToken)| earlier.hash != hash);
-        tokens.push((TokenText(token.to_owned()), AccessToken { name, hash, salt: None, grants }));
+        tokens.push((
+            TokenText(token.to_owned()),
+            AccessToken { name, hash, salt: None, grants, expires: None },
+        ));
     }
     if tokens.is_empty() {
         return Err(wrong("it contains no token: write one per line".to_owned()));
@@ -318,12 +359,13 @@ mod tests {
     fn remote(encrypted: bool, certified: bool) -> Remote {
         let issued = rcgen::generate_simple_self_signed(vec!["someone".to_owned()]).unwrap();
         let certificates = certified.then(|| issued.cert.der().clone()).into_iter().collect();
-        Remote { address: None, encrypted, certificates }
+        Remote { address: None, encrypted, certificates, expires: None }
     }
 
     fn check(access: &Access, remote: &Remote, token: Option<&str>) -> Result<Rights, Refusal> {
         let (token, uri) = (token.map(str::as_bytes), Uri::from_static("/v1/tables"));
-        access.check(Recorded::NONE, remote, token, &HeaderMap::new(), &uri)
+        let credential = access.check(Recorded::NONE, remote, token, &HeaderMap::new(), &uri)?;
+        Ok(access.judge(Recorded::NONE, remote, credential)?.0)
     }
 
     fn is_unauthenticated(access: &Access, remote: &Remote, token: Option<&str>) -> bool {
@@ -377,7 +419,9 @@ mod tests {
             .signatory(recorded, remote, id, || check_local_host(&head.headers, &head.uri))
             .unwrap()
         {
-            Signatory::Known(rights) => Ok(rights.name().to_owned()),
+            Signatory::Known(credential) => {
+                Ok(access.judge(recorded, remote, credential).unwrap().0.name().to_owned())
+            }
             Signatory::OneOf(tokens) => Err(tokens.len()),
         }
     }

@@ -15,6 +15,7 @@ use rustls::pki_types::UnixTime;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access::{Access, Remote, TokenError};
+use crate::connections::OpenConnection;
 use crate::signing_keys::SigningKeys;
 use crate::tls::{self, Accepting, HttpsError};
 use crate::{GatewaySettings, Host, Refusal};
@@ -43,15 +44,16 @@ pub struct Authentication {
 }
 
 /// The client of a connection, and the generation of [`Authentication`] that accepted the connection.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Caller {
+    pub(crate) connection: Arc<OpenConnection>,
     pub(crate) remote: Remote,
     pub(crate) generation: u64,
     pub(crate) is_of_s3: bool,
 }
 
 impl Caller {
-    /// Whether the connection uses TLS.
+    /// Whether the connection uses TLS, or comes from a proxy that has ended TLS.
     pub fn is_encrypted(&self) -> bool {
         self.remote.encrypted
     }
@@ -87,9 +89,13 @@ impl Authentication {
         let tls = settings.tls.as_ref().map(|tls| tls::accepting(tls, &revoked)).transpose()?;
         let by_certificate =
             settings.tls.as_ref().is_some_and(|tls| tls.client_authority.is_some());
-        let access = Access::new(settings.token_file.as_deref(), by_certificate, tls.is_some())?;
+        let access = Access::new(
+            settings.token_file.as_deref(),
+            by_certificate,
+            tls.is_some() || settings.plain_from_proxies,
+        )?;
         let mut access = access.with_rules(rules.clone(), cluster);
-        access.requires_token = settings.require_token;
+        access.requires_token = settings.require_token || settings.plain_from_proxies;
         let keys = SigningKeys::new(std::mem::take(&mut access.texts), secret);
         Ok(Self { access, keys, tls, generation: GENERATIONS.fetch_add(1, Ordering::Relaxed) })
     }

@@ -1,29 +1,22 @@
 //! The limits on open HTTP connections, in total and per source address.
 //!
-//! When a new connection exceeds a limit, the connection that has waited longest for its next request is closed. So a
-//! client that opens many connections, and sends nothing on them or sends very slowly, does not lock out others.
+//! When a new connection exceeds a limit, the client with the most idle connections loses its oldest one. A connection counts as idle
+//! until its request is authenticated and admitted. So a client that opens many connections, and sends nothing on them or sends very
+//! slowly, does not lock out others, also behind a proxy.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quoit_protocol::share::Tenant;
 use tokio::sync::Notify;
 
-/// The address by which connections are counted: see [`quoit_ring::source_of`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Source(IpAddr);
-
-impl Source {
-    pub(crate) fn of(address: IpAddr) -> Self {
-        Self(quoit_ring::source_of(address))
-    }
-}
+use crate::pool::Share;
 
 /// All open connections.
 #[derive(Debug)]
 pub(crate) struct Connections {
     max: usize,
-    per_source_max: usize,
     open: Mutex<Open>,
 }
 
@@ -37,9 +30,15 @@ struct Open {
 
 #[derive(Debug)]
 struct Connection {
-    source: Source,
-    /// When the connection began to wait for a request; `None` while a request is in progress.
-    waiting: Option<u64>,
+    /// See [`quoit_ring::source_of`].
+    source: IpAddr,
+    /// The client of the latest request.
+    tenant: Option<Tenant>,
+    used_at: u64,
+    /// The place of the admitted request; `None` while the connection is idle.
+    request: Option<Share>,
+    /// Whether the answer has memory of its own.
+    is_exempt: bool,
     eviction: Arc<Notify>,
 }
 
@@ -51,36 +50,41 @@ pub(crate) struct OpenConnection {
     eviction: Arc<Notify>,
 }
 
-/// A request in progress. Its connection is not closed for a new one until this value is dropped.
+/// A request in progress. Its connection is idle again when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct RequestInProgress(Arc<OpenConnection>);
 
 impl Connections {
-    pub(crate) fn new(max: usize, per_source_max: usize) -> Arc<Self> {
-        Arc::new(Self { max, per_source_max, open: Mutex::default() })
+    pub(crate) fn new(max: usize) -> Arc<Self> {
+        Arc::new(Self { max, open: Mutex::default() })
     }
 
-    /// Admits a new connection, and closes a waiting one if a limit is exceeded. Returns `None` if every connection
+    /// Admits a new connection, and closes an idle one if a limit is exceeded. Returns `None` if every connection
     /// that could make room has a request in progress.
-    pub(crate) fn admit(self: &Arc<Self>, source: Source) -> Option<Arc<OpenConnection>> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        address: IpAddr,
+        source_max: usize,
+    ) -> Option<Arc<OpenConnection>> {
+        let source = quoit_ring::source_of(address);
         let mut open = self.open();
-        let others = open.connections.values();
-        let is_source_full =
-            others.filter(|other| other.source == source).count() >= self.per_source_max;
+        let is_source_full = open.connections.len() >= source_max
+            && open.connections.values().filter(|it| it.source == source).count() >= source_max;
         if is_source_full || open.connections.len() >= self.max {
             // A source that exceeds its own limit must make room itself, not at the cost of others.
-            let waiting = |(number, connection): (&u64, &Connection)| {
-                let since = connection.waiting?;
-                (!is_source_full || connection.source == source).then_some((since, *number))
-            };
-            let (_, oldest) = open.connections.iter().filter_map(waiting).min()?;
-            let connection = open.connections.remove(&oldest)?;
-            connection.eviction.notify_one();
+            let evicted = open.most_dispensable(is_source_full.then_some(source))?;
+            open.connections.remove(&evicted)?.eviction.notify_one();
         }
         open.clock += 1;
         let (number, eviction) = (open.clock, Arc::new(Notify::new()));
-        let connection =
-            Connection { source, waiting: Some(number), eviction: Arc::clone(&eviction) };
+        let connection = Connection {
+            source,
+            tenant: None,
+            used_at: number,
+            request: None,
+            is_exempt: false,
+            eviction: Arc::clone(&eviction),
+        };
         open.connections.insert(number, connection);
         Some(Arc::new(OpenConnection { connections: Arc::clone(self), number, eviction }))
     }
@@ -88,6 +92,25 @@ impl Connections {
     fn open(&self) -> MutexGuard<'_, Open> {
         // No thread panics while it changes the value, so it is whole even if the mutex is poisoned.
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Open {
+    /// The oldest idle connection of the client that has most. Clients without a name are told apart by their addresses.
+    fn most_dispensable(&self, only: Option<IpAddr>) -> Option<u64> {
+        let mut clients = BTreeMap::new();
+        for (number, it) in &self.connections {
+            if it.request.is_none() && only.is_none_or(|source| it.source == source) {
+                let (count, oldest) =
+                    clients.entry(it.tenant.ok_or(it.source)).or_insert((0, (u64::MAX, 0)));
+                *count += 1;
+                *oldest = (it.used_at, *number).min(*oldest);
+            }
+        }
+        let (_, (_, number)) = clients
+            .into_values()
+            .min_by_key(|(count, oldest)| (std::cmp::Reverse(*count), *oldest))?;
+        Some(number)
     }
 }
 
@@ -99,17 +122,33 @@ impl OpenConnection {
 
     /// Notes that a request has arrived.
     pub(crate) fn begin_request(self: &Arc<Self>) -> RequestInProgress {
-        self.set_waiting(false);
+        self.touch(|it| it.is_exempt = false);
         RequestInProgress(Arc::clone(self))
     }
 
-    fn set_waiting(&self, is_waiting: bool) {
-        let mut open = self.connections.open();
-        open.clock += 1;
-        let now = open.clock;
-        if let Some(connection) = open.connections.get_mut(&self.number) {
-            connection.waiting = is_waiting.then_some(now);
-        }
+    /// Notes the client of the request, and its place if it has got one.
+    pub(crate) fn claim(&self, tenant: Tenant, place: Option<Share>) {
+        self.touch(|it| {
+            it.tenant = Some(tenant);
+            it.request = place;
+        });
+    }
+
+    pub(crate) fn exempt_answer(&self) {
+        self.touch(|it| it.is_exempt = true);
+    }
+
+    /// The client against which the answer counts.
+    pub(crate) fn payer(&self) -> Option<Tenant> {
+        self.touch(|it| it.tenant.filter(|_| it.request.is_some() && !it.is_exempt))?
+    }
+
+    fn touch<T>(&self, change: impl FnOnce(&mut Connection) -> T) -> Option<T> {
+        let Open { clock, connections } = &mut *self.connections.open();
+        let connection = connections.get_mut(&self.number)?;
+        *clock += 1;
+        connection.used_at = *clock;
+        Some(change(connection))
     }
 }
 
@@ -121,60 +160,63 @@ impl Drop for OpenConnection {
 
 impl Drop for RequestInProgress {
     fn drop(&mut self) {
-        self.0.set_waiting(true);
+        self.0.touch(|it| it.request = None);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use futures_util::FutureExt;
 
     use super::*;
+    use crate::pool::Pool;
 
-    fn source(last: u8) -> Source {
-        Source::of([192, 0, 2, last].into())
+    fn open(
+        connections: &Arc<Connections>,
+        host: u8,
+        source_max: usize,
+    ) -> Option<Arc<OpenConnection>> {
+        connections.admit([192, 0, 2, host].into(), source_max)
     }
 
-    #[tokio::test]
-    async fn a_source_over_its_limit_loses_its_own_oldest_connection() {
-        let connections = Connections::new(3, 2);
-        let others = connections.admit(source(2)).unwrap();
-        let places: Vec<_> = (0..2).map(|_| connections.admit(source(1)).unwrap()).collect();
-        let _third = connections.admit(source(1)).unwrap();
-        assert!(is_evicted(&places[0]).await);
-        assert!(!is_evicted(&others).await && !is_evicted(&places[1]).await);
+    fn is_evicted(connection: &Arc<OpenConnection>) -> bool {
+        connection.evicted().now_or_never().is_some()
     }
 
-    async fn is_evicted(connection: &OpenConnection) -> bool {
-        // A notification from before the call completes the future at once.
-        tokio::time::timeout(Duration::ZERO, connection.evicted()).await.is_ok()
-    }
-
-    #[tokio::test]
-    async fn the_connection_that_has_waited_longest_is_closed_for_a_new_one() {
-        let connections = Connections::new(3, 3);
-        let places: Vec<_> = (0..3).map(|_| connections.admit(source(1)).unwrap()).collect();
-        // The first has just had another request, so the second has waited longest. The third has one in progress.
-        drop(places[0].begin_request());
-        let third = places[2].begin_request();
-        let fourth = connections.admit(source(1)).unwrap();
-        assert!(is_evicted(&places[1]).await);
-        assert!(!is_evicted(&places[0]).await && !is_evicted(&places[2]).await);
-        // Now all three remaining connections have a request in progress, so none makes room.
-        let (_first, _fourth) = (places[0].begin_request(), fourth.begin_request());
-        assert!(connections.admit(source(1)).is_none());
-        drop(third);
-        assert!(connections.admit(source(1)).is_some());
-        assert!(is_evicted(&places[2]).await);
+    fn request(connection: &Arc<OpenConnection>, name: &str) -> RequestInProgress {
+        let request = connection.begin_request();
+        connection
+            .claim(Tenant::of(name), Pool::new("connections", 1).take(Tenant::of(name).into(), 1));
+        request
     }
 
     #[test]
-    fn a_closed_connection_no_longer_counts() {
-        let connections = Connections::new(1, 1);
-        let place = connections.admit(source(1)).unwrap();
-        let busy = place.begin_request();
-        assert!(connections.admit(source(1)).is_none());
-        drop((busy, place));
-        assert!(connections.admit(source(1)).is_some());
+    fn a_source_over_its_limit_loses_its_own_oldest_connection() {
+        let connections = Connections::new(9);
+        let all = [2, 2, 1, 1, 1].map(|host| open(&connections, host, 2).unwrap());
+        assert_eq!(all.each_ref().map(is_evicted), [false, false, true, false, false]);
+    }
+
+    #[test]
+    fn behind_a_proxy_the_client_with_most_idle_connections_loses_its_oldest() {
+        let connections = Connections::new(3);
+        let all = [1; 3].map(|host| open(&connections, host, 9).unwrap());
+        for (at, name) in [(0, "quiet"), (2, "greedy"), (1, "greedy")] {
+            request(&all[at], name);
+        }
+        open(&connections, 1, 9).unwrap();
+        assert_eq!(all.each_ref().map(is_evicted), [false, false, true]);
+    }
+
+    #[test]
+    fn only_an_admitted_request_keeps_its_connection() {
+        let connections = Connections::new(1);
+        let first = open(&connections, 1, 9).unwrap();
+        let _unauthenticated = first.begin_request();
+        let second = open(&connections, 1, 9).unwrap();
+        let admitted = request(&second, "shop");
+        assert!(is_evicted(&first) && open(&connections, 1, 9).is_none());
+        drop(admitted);
+        assert!(open(&connections, 1, 9).is_some());
     }
 }

@@ -38,6 +38,9 @@ pub trait Host: Debug + Send + Sync {
     /// Counts an answered operation in the metrics, and for `quoit top`.
     fn count_operation(&self, operation: &FinishedOperation);
 
+    /// Counts a request for which a pool has had no room, for the metrics and for `quoit status`.
+    fn count_refusal(&self, pool: &'static str, client: &str);
+
     /// Notes an action in the audit log.
     fn audit(&self, action: &AuditedAction<'_>);
 
@@ -58,6 +61,10 @@ pub struct Health {
     pub stuck: Option<String>,
     /// The reasons why the node does not serve; empty while it serves.
     pub unready_reasons: Vec<String>,
+    /// A message while the node reaches too few members for most requests.
+    pub isolation: Option<String>,
+    /// Whether the node has reached enough members at some time since its start.
+    pub had_majority: bool,
     /// The node's id, and the number of its virtual nodes that are being refilled; `None` until the node runs.
     pub replica: Option<(quoit_ring::NodeId, u32)>,
 }
@@ -88,6 +95,8 @@ pub enum ActionOutcome<'a> {
     Unknown(&'a str),
     /// The role of the client does not allow the action, which is not done.
     Forbidden(&'a str),
+    /// The credentials are not accepted. The client's name is only claimed.
+    Unauthenticated(&'a str),
 }
 
 /// An operation that an endpoint has answered. The texts become labels of metrics, so there must be few of each.

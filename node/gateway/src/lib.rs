@@ -9,24 +9,27 @@
 //! 4. The requester gets a table only if its rights allow that. The table sends operations to the cluster, as any client
 //!    of the cluster does.
 //!
-//! Memory is limited before it is used: by the number of connections, by the number of requests in progress
-//! ([`Gateway::admit`]), by the size of request bodies ([`BodyMemory`]), of objects in transfer ([`Transfers`]), and of
-//! large events ([`EventMemory`]).
+//! `pools` lists all room that clients share, and `admission` says how a request takes it. `judgement` ends the rights of an open
+//! request. `stopping` and `proxies` are for load balancers.
 //!
 //! **Absent by design:** the node's core and its drivers, of which the gateway knows only [`Host`]; and the format of
 //! errors, since each endpoint converts a [`Refusal`] into an answer of its own kind.
 
 mod access;
+mod admission;
 mod authentication;
 mod body;
 mod cluster;
 mod connections;
 mod endpoint;
-mod event_memory;
 mod gateway;
 mod host;
+mod judgement;
 mod log_target;
 pub mod objects;
+mod pool;
+mod pools;
+mod proxies;
 mod refusal;
 mod requester;
 mod response;
@@ -36,6 +39,7 @@ mod signed;
 mod signed_head;
 mod signing_keys;
 mod sizes;
+mod stopping;
 mod target;
 mod tls;
 mod trace_parent;
@@ -43,14 +47,15 @@ mod transfers;
 
 pub use access::{TokenError, check_local_host};
 pub use authentication::{Authentication, AuthenticationError, Caller};
-pub use body::{BodyMemory, WholeBody, discard_body};
+pub use body::{WholeBody, discard_body};
 pub use cluster::{GatewayIdentity, client_builder};
 pub use endpoint::{Endpoint, HttpRequest};
-pub use event_memory::{EventMemory, EventRoom};
 pub use gateway::Gateway;
 pub use host::{
     ActionOutcome, AuditedAction, FinishedOperation, FinishedRequest, Health, Host, TracedCall,
 };
+pub use pool::Share;
+pub use proxies::TrustedProxies;
 pub use quoit_protocol::rights::Need;
 pub use quoit_ring::Table as TableDefinition;
 pub use quoit_ring::WallTime;
@@ -61,7 +66,8 @@ pub use server::{HttpError, HttpServer, HttpThread};
 pub use settings::{ClusterSettings, GatewaySettings, HttpTlsSettings};
 pub use signed::{SignatureRefusal, SignedRequest, signed_at};
 pub use signed_head::{HeadRefusal, Hosted, SignedHead};
+pub use stopping::Stop;
 pub use target::Target;
 pub use tls::HttpsError;
 pub use trace_parent::TraceParent;
-pub use transfers::{Transfer, Transfers};
+pub use transfers::Transfer;

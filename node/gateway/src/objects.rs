@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -14,7 +14,8 @@ use quoit_client::objects::{
     Attributes, Bucket, Condition, Etag, HEADERS, Object, ObjectError, ObjectInfo, Reader, Tags,
 };
 
-use crate::{Body, HttpResponse, Refusal, Requester, WallTime, holding, log_target, streamed};
+use crate::transfers::CHUNK_BYTES;
+use crate::{HttpResponse, Refusal, Requester, Transfer, WallTime, log_target, streamed};
 
 /// How long the client of an upload may send nothing.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -154,28 +155,46 @@ pub async fn download<E: From<Refusal> + From<ObjectError>>(
     object: &Object,
     range: Range<u64>,
 ) -> Result<HttpResponse, E> {
-    const CHUNK_BYTES: u64 = 1 << 20;
     let length = range.end - range.start;
     // Each chunk is fetched whole.
-    let fetched_bytes = object.info.size.min(length.saturating_add(CHUNK_BYTES));
-    let memory = requester.transfers().reserve(Some(fetched_bytes)).await?;
-    let reader = bucket.read(object, range).await?;
-    Ok(holding(HttpResponse::new(body_of(reader, length).await?), memory))
-}
-
-async fn body_of(mut reader: Reader, length: u64) -> Result<Body, ObjectError> {
+    let fetched_bytes = object.info.size.min(length.saturating_add(CHUNK_BYTES as u64));
+    let transfer = requester.transfer(Some(fetched_bytes)).await?;
+    let mut reader = bucket.read(object, range).await?;
+    reader.set_ahead(transfer.ahead());
     let first = reader.next().await?.unwrap_or_default();
     if first.len() as u64 == length {
-        return Ok(Full::new(first).boxed_unsync());
+        return Ok(HttpResponse::new(Full::new(transfer.share.fill(first)).boxed_unsync()));
     }
-    let rest = stream::unfold(reader, async |mut reader| match reader.next().await {
-        Ok(bytes) => Some((bytes?, reader)),
-        Err(error) => {
-            tracing::warn!(target: log_target::SERVER, %error, "the download of an object is cut off");
-            None
+    let rest = Download { reader, transfer, sent_bytes: first.len(), sent_at: Instant::now() };
+    Ok(HttpResponse::new(streamed(
+        stream::iter([first]).chain(stream::unfold(rest, Download::next)),
+    )))
+}
+
+/// A download, and the bytes that its connection has got last.
+struct Download {
+    reader: Reader,
+    transfer: Transfer,
+    sent_bytes: usize,
+    sent_at: Instant,
+}
+
+impl Download {
+    async fn next(mut self) -> Option<(Bytes, Self)> {
+        self.reader.set_ahead(self.transfer.pace(self.sent_bytes, self.sent_at));
+        match self.reader.next().await {
+            Ok(bytes) => {
+                let bytes = bytes?;
+                self.sent_bytes = bytes.len();
+                self.sent_at = Instant::now();
+                Some((bytes, self))
+            }
+            Err(error) => {
+                tracing::warn!(target: log_target::SERVER, %error, "the download of an object is cut off");
+                None
+            }
         }
-    });
-    Ok(streamed(stream::iter([first]).chain(rest)))
+    }
 }
 
 /// The next bytes of an upload; `None` at its end.

@@ -1,6 +1,7 @@
 //! The reasons for which the gateway refuses a request.
 
 use quoit_client::TableError;
+use quoit_protocol::share::SHARE_IS_USED;
 
 /// Why the gateway refuses a step of a request. The step has changed nothing. The text is meant for the client.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +22,7 @@ pub enum Refusal {
     /// The request has no valid token, and its connection no valid certificate.
     #[error("{0}")]
     Unauthenticated(&'static str),
-    /// The node's access rules may be outdated, or it lacks the cluster secret. The client should ask another node.
+    /// The node's access rules may be outdated, or it lacks the token secret. The client should ask another node.
     #[error("{0}")]
     RulesUnknown(&'static str),
     /// The client is known, but lacks the right. The refusal is already noted in the audit log.
@@ -32,14 +33,9 @@ pub enum Refusal {
         /// Whether data or a table was to be changed.
         is_write: bool,
     },
-    /// The limit on requests in progress is reached.
-    #[error(
-        "this node has the maximum number of requests in progress: try again later, or ask another node"
-    )]
-    TooManyRequests,
-    /// The memory for request bodies is used up.
-    #[error("too many request bodies are being received: try again later")]
-    TooManyBodies,
+    /// The client has its share of the pool with this name.
+    #[error("this client has its share of this node's {0}, and {SHARE_IS_USED}")]
+    NoRoom(&'static str),
     /// A bucket with a limited rate has its share of the transfers.
     #[error(
         "throttled: this bucket has a limited rate, so transfer fewer objects at the same time"

@@ -4,47 +4,90 @@
 //! This module does, before it gives out a table or the client.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
 use quoit_client::{Client, Profile, TableSize, TraceId};
-use quoit_protocol::rights::{Need, Rights};
+use quoit_protocol::rights::Need;
+use quoit_protocol::share::Tenant;
 use quoit_ring::TableId;
 use tokio::time::Instant;
 
-use crate::{
-    ActionOutcome, AuditedAction, BodyMemory, Gateway, Refusal, TableDefinition, Target, Transfers,
-};
+use crate::access::Credential;
+use crate::admission::TableGate;
+use crate::connections::OpenConnection;
+use crate::judgement::Judgement;
+use crate::pool::{Holder, Pool};
+use crate::pools::Pools;
+use crate::{ActionOutcome, AuditedAction, Caller, Gateway, Refusal, TableDefinition, Target};
 
-/// The authenticated client that has sent a request, with the rights that it had at that moment.
+/// The authenticated client that has sent a request. Clones stand for the same request.
+#[derive(Debug, Clone)]
+pub struct Requester(Arc<Inner>);
+
 #[derive(Debug)]
-pub struct Requester {
+struct Inner {
     gateway: Gateway,
-    rights: Rights,
-    address: Option<SocketAddr>,
+    caller: Caller,
+    name: String,
+    tenant: Tenant,
+    judgement: Mutex<Judgement>,
     /// The trace to which the operations of the request belong.
-    trace: Option<TraceId>,
-    /// The first table with a limited rate that the request has used.
+    trace: OnceLock<TraceId>,
+    /// The first table that the request has used, and the first with a limited rate.
+    first: OnceLock<TableId>,
     limited: OnceLock<TableId>,
 }
 
 impl Requester {
-    pub(crate) fn new(gateway: Gateway, rights: Rights, address: Option<SocketAddr>) -> Self {
-        Self { gateway, rights, address, trace: None, limited: OnceLock::new() }
+    /// Judges a credential by the rules that are in force at this moment. `claimed` gets the name for the audit log of a refusal.
+    pub(crate) fn new(
+        gateway: &Gateway,
+        caller: &Caller,
+        credential: Credential,
+        claimed: &mut Option<String>,
+    ) -> Result<Self, Refusal> {
+        let judgement = Judgement::new(gateway, caller, credential)?;
+        let name = judgement.rights.name().to_owned();
+        judgement.check_expiry(gateway).inspect_err(|_| *claimed = Some(name.clone()))?;
+        Ok(Self(Arc::new(Inner {
+            gateway: gateway.clone(),
+            caller: caller.clone(),
+            name,
+            tenant: judgement.rights.tenant(),
+            judgement: Mutex::new(judgement),
+            trace: OnceLock::new(),
+            first: OnceLock::new(),
+            limited: OnceLock::new(),
+        })))
     }
 
     /// The name of the client.
     pub fn name(&self) -> &str {
-        self.rights.name()
+        &self.0.name
+    }
+
+    /// Refuses a client whose token, certificate or role has ended since the request began. Each operation on a table does this by
+    /// itself. Call it before any other effect, and before events are shown.
+    pub fn confirm(&self) -> Result<(), Refusal> {
+        let confirmed = self.judgement().confirm(&self.0.gateway, &self.0.caller);
+        confirmed.inspect_err(|refusal| {
+            self.audit("continue", None, ActionOutcome::Forbidden(&refusal.to_string()))
+        })
+    }
+
+    /// Whether the client may see the keys that monitoring shows.
+    pub fn sees_all_keys(&self) -> bool {
+        self.judgement().rights.sees_all_keys()
     }
 
     /// The idempotency id to send for a transaction that this client has named `id`. The cluster takes all gateways for one client, so
     /// the callers' own ids would collide.
     pub fn idempotency_id(&self, id: &[u8]) -> Vec<u8> {
-        let (scope, mut hash) =
-            (self.rights.idempotency_scope(), digest::Context::new(&digest::SHA256));
+        let judgement = self.judgement();
+        let scope = judgement.rights.idempotency_scope();
+        let mut hash = digest::Context::new(&digest::SHA256);
         hash.update(&(scope.len() as u64).to_le_bytes());
         hash.update(scope.as_bytes());
         hash.update(id);
@@ -53,20 +96,8 @@ impl Requester {
 
     /// Makes the operations on tables part of this trace.
     pub fn traced(self, trace: TraceId) -> Self {
-        Self { trace: Some(trace), ..self }
-    }
-
-    /// The memory into which the body of the request is read.
-    pub fn body_memory(&self) -> &BodyMemory {
-        &self.gateway.body_memory
-    }
-
-    /// The room for transfers of objects. Find the request's buckets first.
-    pub fn transfers(&self) -> Transfers {
-        Transfers {
-            room: Arc::clone(&self.gateway.transfers),
-            limited: self.limited.get().copied(),
-        }
+        self.0.trace.get_or_init(|| trace);
+        self
     }
 
     /// Finds a table that the client may read, for a request that must end within `timeout`. A write to this table needs
@@ -83,12 +114,18 @@ impl Requester {
     }
 
     async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
-        let mut target = self.gateway.cluster.table(name, timeout).await?;
-        target.table = target.table.for_one_call();
-        if target.table.definition().quota.rate_max.is_some() {
-            self.limited.get_or_init(|| target.table.definition().id);
+        let mut target = self.0.gateway.0.cluster.table(name, timeout).await?;
+        let definition = target.table.definition();
+        let limited = definition.quota.rate_max.map(|_| definition.id);
+        self.0.first.get_or_init(|| definition.id);
+        if let Some(id) = limited {
+            self.0.limited.get_or_init(|| id);
         }
-        if let Some(trace) = self.trace {
+        target.table = target
+            .table
+            .for_one_call()
+            .behind(Arc::new(TableGate { requester: self.clone(), limited }));
+        if let Some(&trace) = self.0.trace.get() {
             target.table = target.table.with_profile(&Profile::new().trace(trace));
         }
         Ok(target)
@@ -97,8 +134,15 @@ impl Requester {
     /// The cluster's client, which the endpoint must use only for what `need` covers. Waits for the connection for up to
     /// `timeout`.
     pub async fn client(&self, need: Need<'_>, timeout: Duration) -> Result<Client, Refusal> {
+        self.confirm()?;
         self.check(need)?;
-        self.gateway.cluster.client(Instant::now() + timeout).await
+        let client = self.0.gateway.0.cluster.client(Instant::now() + timeout).await?;
+        if let Need::Change(table) = need
+            && let Some(reason) = self.judgement().rights.refuse_new_table(table, &client.record())
+        {
+            return Err(Refusal::Forbidden { reason, is_write: true });
+        }
+        Ok(client)
     }
 
     /// The sizes of tables in the record of `client`, in the order of `tables`. They are at most two seconds old. A size is
@@ -108,7 +152,7 @@ impl Requester {
         client: &Client,
         tables: &[TableDefinition],
     ) -> Vec<Option<TableSize>> {
-        let sizes = self.gateway.sizes.get(client).await;
+        let sizes = self.0.gateway.0.sizes.get(client).await;
         let size = |table: &TableDefinition| {
             sizes.with_chunks(table).filter(|_| self.has_right(Need::Read(&table.name)))
         };
@@ -122,7 +166,7 @@ impl Requester {
         table: &'t TableDefinition,
     ) -> (TableSize, BTreeMap<&'t str, TableSize>) {
         let (sizes, may_read) =
-            (self.gateway.sizes.get(client).await, self.has_right(Need::Read(&table.name)));
+            (self.0.gateway.0.sizes.get(client).await, self.has_right(Need::Read(&table.name)));
         let size = |id| sizes.get(id).filter(|_| may_read).unwrap_or_default();
         let global = table.indexes().iter().filter(|index| !index.definition.is_local());
         (
@@ -145,12 +189,12 @@ impl Requester {
 
     /// Whether the client has a right, for lists that leave out what it may not see. Nothing is noted in the audit log.
     pub fn has_right(&self, need: Need<'_>) -> bool {
-        self.rights.refuse(need).is_none()
+        self.judgement().rights.refuse(need).is_none()
     }
 
     /// Like [`Requester::check`], with the name that the action has in the audit log.
     pub fn check_action(&self, need: Need<'_>, action: &'static str) -> Result<(), Refusal> {
-        let Some(reason) = self.rights.refuse(need) else { return Ok(()) };
+        let Some(reason) = self.judgement().demand(need) else { return Ok(()) };
         let (table, is_write) = match need {
             Need::Read(table) => (Some(table), false),
             Need::Write(table) | Need::Change(table) => (Some(table), true),
@@ -162,7 +206,36 @@ impl Requester {
 
     /// Notes an action of this client in the audit log.
     pub fn audit(&self, name: &'static str, table: Option<&str>, outcome: ActionOutcome<'_>) {
-        let (client, address) = (self.rights.name(), self.address);
-        self.gateway.host().audit(&AuditedAction { client, address, name, table, outcome });
+        let (client, address) = (self.name(), self.0.caller.remote.address);
+        self.0.gateway.host().audit(&AuditedAction { client, address, name, table, outcome });
+    }
+
+    pub(crate) fn pools(&self) -> &Pools {
+        &self.0.gateway.0.pools
+    }
+
+    pub(crate) fn connection(&self) -> &OpenConnection {
+        &self.0.caller.connection
+    }
+
+    pub(crate) fn holder(&self, part: Option<Tenant>) -> Holder {
+        // A client that fills a bucket's part must not lock out the bucket's other clients.
+        Holder { tenant: self.0.tenant, part: part.map(|part| Tenant::of((self.0.tenant, part))) }
+    }
+
+    pub(crate) fn refusal(&self, pool: &Pool) -> Refusal {
+        self.0.gateway.refusal(pool, self.name())
+    }
+
+    pub(crate) fn first_table(&self) -> Option<TableId> {
+        self.0.first.get().copied()
+    }
+
+    pub(crate) fn limited_table(&self) -> Option<TableId> {
+        self.0.limited.get().copied()
+    }
+
+    fn judgement(&self) -> MutexGuard<'_, Judgement> {
+        self.0.judgement.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,8 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quoit_ring::{Address, ClusterId, Member, NodeId};
+
+use crate::TrustedProxies;
 
 /// Where a gateway listens, which credentials it accepts, and its limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,8 +25,16 @@ pub struct GatewaySettings {
     pub connections_max: usize,
     /// Maximum number of open connections from one address.
     pub connections_per_source_max: usize,
-    /// Maximum number of admitted requests in progress.
+    /// Maximum number of operations in progress.
     pub in_flight_max: usize,
+    /// The node's limit on memory, by which the pools are sized.
+    pub memory_bytes: Option<u64>,
+    /// How long a connection may wait for the head of a request.
+    pub idle: Duration,
+    /// The proxies that may name the address of a client.
+    pub trusted_proxies: TrustedProxies,
+    /// Whether these proxies end TLS, so that their plain connections count as encrypted.
+    pub plain_from_proxies: bool,
     /// Number of threads that serve requests.
     pub threads: usize,
     /// Whether the gateway connects to the cluster at its start. Otherwise it connects when a request needs the cluster.

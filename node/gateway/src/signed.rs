@@ -2,19 +2,20 @@
 //! one of the client's access tokens.
 //!
 //! A signature covers the body, so the body is read before the client is known. Everything else is checked first, and
-//! unverified bodies get only a part of [`BodyMemory`](crate::BodyMemory).
+//! unverified bodies have a pool of their own.
 //!
 //! A signature does not replace HTTPS. It neither hides the data nor protects the answer, and whoever sees a request can
 //! repeat it for 15 minutes.
 
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
-use quoit_protocol::rights::Rights;
+use quoit_protocol::share::Tenant;
 use quoit_signature::{Authorization, Claim, SignatureError, Timestamp};
 
-use crate::access::Signatory;
-use crate::body::Sender;
-use crate::body::discard_body;
+use crate::access::{Credential, Signatory};
+use crate::body::{discard_body, read_whole};
+use crate::pool::Holder;
+use crate::response::FREE_BYTES;
 use crate::{Caller, Gateway, HttpRequest, Refusal, Requester, WholeBody, check_local_host};
 
 /// A request whose client is authenticated.
@@ -57,6 +58,16 @@ impl From<SignatureError> for SignatureRefusal {
     }
 }
 
+impl SignatureRefusal {
+    /// Whether the client has shown credentials that are not accepted.
+    pub(crate) fn is_of_credentials(&self) -> bool {
+        matches!(
+            self,
+            Self::UnknownId | Self::Invalid(_) | Self::Other(Refusal::Unauthenticated(_))
+        )
+    }
+}
+
 impl Gateway {
     /// Reads a request that is signed for `service`, and finds its client by the rules that are in force at this moment.
     ///
@@ -72,12 +83,18 @@ impl Gateway {
         body_bytes_max: u32,
     ) -> Result<SignedRequest, SignatureRefusal> {
         let (head, mut body) = request.into_parts();
+        self.await_rules().await;
         match self.verify(caller, &head, &mut body, service, body_bytes_max).await {
-            Ok((rights, body)) => {
-                let requester = Requester::new(self.clone(), rights, caller.remote.address);
-                Ok(SignedRequest { requester, head, body })
-            }
+            Ok((requester, body)) => Ok(SignedRequest { requester, head, body }),
             Err(refusal) => {
+                if refusal.is_of_credentials() {
+                    let claimed = Authorization::read(&head.headers).ok().flatten();
+                    self.audit_stranger(
+                        caller,
+                        claimed.map(|it| it.id().to_owned()),
+                        &refusal.to_string(),
+                    );
+                }
                 discard_body(HttpRequest::from_parts(head, body));
                 Err(refusal)
             }
@@ -91,32 +108,42 @@ impl Gateway {
         body: &mut Incoming,
         service: &str,
         body_bytes_max: u32,
-    ) -> Result<(Rights, WholeBody), SignatureRefusal> {
+    ) -> Result<(Requester, WholeBody), SignatureRefusal> {
         let authentication = self.authentication();
         let recorded = authentication.check_connection(caller, self.host())?;
         let authorization = Authorization::read(&head.headers)?.ok_or(SignatureRefusal::Missing)?;
         let access = &authentication.access;
         let check_local = || check_local_host(&head.headers, &head.uri);
-        let tokens =
-            match access.signatory(&recorded, &caller.remote, authorization.id(), check_local)? {
-                Signatory::Known(rights) => {
-                    return Ok((
-                        rights,
-                        self.body_memory.read_from(body, body_bytes_max, Sender::Known).await?,
-                    ));
-                }
-                Signatory::OneOf(tokens) => tokens,
-            };
+        let signatory =
+            access.signatory(&recorded, &caller.remote, authorization.id(), check_local)?;
+        let tokens = match signatory {
+            Signatory::Known(credential) => {
+                let requester = Requester::new(self, caller, credential, &mut None)?;
+                return Ok((requester.clone(), requester.read(body, body_bytes_max).await?));
+            }
+            Signatory::OneOf(tokens) => tokens,
+        };
         let now = Timestamp::of_unix_ms(self.host().corrected_clock().0);
         let claim = Claim::new(&authorization, head, service, now)?;
         if tokens.is_empty() {
             return Err(SignatureRefusal::UnknownId);
         }
-        let body = self.body_memory.read_from(body, body_bytes_max, Sender::Unverified).await?;
+        // Each address is a part, so a stranger that claims a name does not use up the share of its bearer.
+        let (pool, name) = (&self.0.pools.unverified, authorization.id());
+        let source = caller.remote.address.map(|it| quoit_ring::source_of(it.ip()));
+        let share = pool.overdraw(
+            Holder { tenant: Tenant::of(name), part: Some(Tenant::of((name, source))) },
+            0,
+        );
+        let mut body = read_whole(body, body_bytes_max, share, || self.refusal(pool, name)).await?;
         let text = claim.string_to_sign(&body.bytes);
         let (token, _) =
             authentication.keys.signer_of(&tokens, claim.scope(), &text, claim.signature())?;
-        Ok((access.rights_of_token(&recorded, token), body))
+        let requester = Requester::new(self, caller, Credential::Token(token.hash), &mut None)?;
+        if body.bytes.len() > FREE_BYTES {
+            body.share = requester.reserve(body.bytes.len() as u64)?;
+        }
+        Ok((requester, body))
     }
 }
 

@@ -5,7 +5,7 @@ use hyper::http::request::Parts;
 use quoit_signature::Timestamp;
 use quoit_signature::s3::{ChunkSignatures, Mistake, Signature};
 
-use crate::access::Signatory;
+use crate::access::{Credential, Signatory};
 use crate::{Caller, Gateway, Refusal, Requester, SignatureRefusal, check_local_host};
 
 /// The client of a request to S3.
@@ -42,7 +42,28 @@ impl Gateway {
     ///
     /// Any signature is accepted if the connection has a client certificate, or if the node needs no credentials. In the latter case, the
     /// scripts of web pages are refused.
-    pub fn authenticate_head(
+    pub async fn authenticate_head(
+        &self,
+        caller: &Caller,
+        head: &Parts,
+        hosted: &Hosted,
+    ) -> Result<SignedHead, HeadRefusal> {
+        self.await_rules().await;
+        let verified = self.verify_head(caller, head, hosted);
+        let reason = match &verified {
+            Err(HeadRefusal::Other(refusal)) if refusal.is_of_credentials() => refusal.to_string(),
+            Err(HeadRefusal::Mistake(_)) => {
+                "the signature is malformed, or its time is over".to_owned()
+            }
+            _ => return verified,
+        };
+        let signature =
+            Signature::read(head, Timestamp::of_unix_ms(self.host().corrected_clock().0));
+        self.audit_stranger(caller, signature.ok().flatten().map(|it| it.id().to_owned()), &reason);
+        verified
+    }
+
+    fn verify_head(
         &self,
         caller: &Caller,
         head: &Parts,
@@ -60,11 +81,11 @@ impl Gateway {
             Hosted::Domain | Hosted::Bucket(_) => Ok(()),
         };
         let access = &authentication.access;
-        let (rights, chunks) = match access
+        let (credential, chunks) = match access
             .signatory(&recorded, &caller.remote, signature.id(), check_local)
             .map_err(other)?
         {
-            Signatory::Known(rights) => (rights, None),
+            Signatory::Known(credential) => (credential, None),
             Signatory::OneOf(tokens) => {
                 let bucket =
                     if let Hosted::Bucket(name) = hosted { Some(name.as_str()) } else { None };
@@ -76,11 +97,11 @@ impl Gateway {
                     .keys
                     .signer_of(&tokens, &proof.scope, &proof.text, &proof.signature)
                     .map_err(HeadRefusal::Other)?;
-                (access.rights_of_token(&recorded, token), Some(ChunkSignatures::new(proof, key)))
+                (Credential::Token(token.hash), Some(ChunkSignatures::new(proof, key)))
             }
         };
         Ok(SignedHead {
-            requester: Requester::new(self.clone(), rights, caller.remote.address),
+            requester: Requester::new(self, caller, credential, &mut None).map_err(other)?,
             chunks,
         })
     }

@@ -1,7 +1,7 @@
 //! Finds the access token with which a request was signed.
 //!
 //! To verify a signature, a node needs the token itself. It has the tokens of its file, and derives those of the cluster
-//! record from the cluster secret. Deriving a token and its signing key costs several times as much as a verification, so
+//! record from the token secret. Deriving a token and its signing key costs several times as much as a verification, so
 //! keys are cached. The cache never says which tokens are valid: the caller names them for each request.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ const KEYS_MAX: usize = 2_048;
 /// Maximum length of a cached scope, in bytes. The client chooses the region in it.
 const SCOPE_BYTES_MAX: usize = 128;
 
-const NO_SECRET: &str = "this node cannot verify the signature, because it lacks the cluster secret from which the token was \
+const NO_SECRET: &str = "this node cannot verify the signature, because it lacks the token secret from which the token was \
     derived: ask another node, and see `quoit status`";
 const IMPORTED: &str =
     "A token of this client was imported, and signs only at nodes whose http.token_file has it.";
@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn an_imported_token_signs_only_where_the_file_has_it() {
         let hash = token_hash(b"imported");
-        let token = AccessToken { name: "shop".into(), hash, salt: None, grants: None };
+        let token =
+            AccessToken { name: "shop".into(), hash, salt: None, grants: None, expires: None };
         let with_file = SigningKeys::new([(hash, TokenText("imported".into()))].into(), None);
         assert_eq!(signer(&with_file, &[&token], "imported", "here").unwrap(), hash);
         let refused = signer(&SigningKeys::default(), &[&token], "imported", "here");

@@ -1,4 +1,4 @@
-//! The TLS settings of HTTPS: TLS 1.3 with the configured certificate and, if configured, client certificates.
+//! The TLS settings of HTTPS: TLS 1.2 and 1.3 with the configured certificate and, if configured, client certificates.
 //!
 //! Client certificates are optional in the handshake. A client without one can read health and metrics; for data it
 //! needs a token.
@@ -64,7 +64,7 @@ pub(crate) fn accepting(
         PrivateKeyDer::from_pem_slice(&key_pem).map_err(|error| wrong_key(error.to_string()))?;
     let provider = Arc::new(aws_lc_rs::default_provider());
     let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&[&rustls::version::TLS13])
+        .with_protocol_versions(&[&rustls::version::TLS13, &rustls::version::TLS12])
         .map_err(|error| wrong_key(error.to_string()))?;
     let verifier = match &settings.client_authority {
         None => None,

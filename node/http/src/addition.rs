@@ -30,7 +30,7 @@ pub(crate) async fn add(
     let target = requester.writable_table(table, query.timeout()?).await?;
     keys::notation(&target).check_addition()?;
     let key = keys::key(partition, &query, &target)?;
-    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let held = requester.read(request.into_body(), body::JSON_BYTES_MAX).await?;
     let action = changes::add_action(amount(&held.bytes)?, ttl);
     let Changed { done, .. } = conditions.change(&target, &key, action).await?;
     let Some(sum) = done.sum else {

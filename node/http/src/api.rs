@@ -7,7 +7,7 @@ use hyper::header::{ALLOW, HOST, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Version};
 use quoit_client::NodeId;
-use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Host, Requester, holding};
+use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Host, Requester};
 
 use crate::page::ClusterDocument;
 use crate::problem::{Kind, Problem};
@@ -166,15 +166,15 @@ async fn serve_data(
     received: &mut Received,
 ) -> Result<Response, Problem> {
     let request = received.request();
-    let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
+    let requester = gateway.authenticate(caller, request, bearer_token(request.headers())).await?;
     rights::check(&requester, &route, request.method())?;
     let Some(parent) = gateway.trace_parent(request.headers()) else {
-        return dispatch(gateway, caller, route, requester, received).await;
+        return dispatch(gateway, route, requester, received).await;
     };
     let (began, clock) = (SystemTime::now(), Instant::now());
     let (template, table) = (route.template(), route.table().map(ToOwned::to_owned));
     let method = request.method().to_string();
-    let answered = dispatch(gateway, caller, route, requester.traced(parent.trace), received).await;
+    let answered = dispatch(gateway, route, requester.traced(parent.trace), received).await;
     let status = match &answered {
         Ok(response) => response.status(),
         Err(problem) => problem.status(),
@@ -197,12 +197,11 @@ async fn serve_data(
 
 async fn dispatch(
     gateway: &Gateway,
-    caller: &Caller,
     route: DataRoute,
     requester: Requester,
     received: &mut Received,
 ) -> Result<Response, Problem> {
-    let mut permit = Some(gateway.admit()?);
+    requester.admit()?;
     let request = received.request();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     // Only single keys and objects have entity tags, and writes check their preconditions before they change anything.
@@ -221,31 +220,26 @@ async fn dispatch(
             admitted.serve(requester, received.take())
         }
         DataRoute::Table(table, route) => {
-            // Only the opening counts as a request in progress. Watches have a limit of their own.
-            let _opening = permit.take_if(|_| route == TableRoute::Watch);
             let is_audited =
                 !is_read && matches!(route, TableRoute::Definition(_) | TableRoute::Indexes(_));
             let request = received.take();
-            let answered = serve_table(gateway, caller, &requester, &table, route, request).await;
+            let answered = serve_table(gateway, &requester, &table, route, request).await;
             if is_audited {
                 rights::note_change(&requester, action, &table, &answered);
             }
             answered?
         }
     };
-    let response = match preconditions.check_untagged(true) {
-        Ok(()) => response,
-        Err(Unmet::Match) => return Err(tag::has_no_tag()),
-        Err(Unmet::NoneMatch) => response::empty(StatusCode::NOT_MODIFIED),
-    };
-    // The answer takes memory until it is sent: keep the permit until then.
-    Ok(holding(response, permit))
+    match preconditions.check_untagged(true) {
+        Ok(()) => Ok(response),
+        Err(Unmet::Match) => Err(tag::has_no_tag()),
+        Err(Unmet::NoneMatch) => Ok(response::empty(StatusCode::NOT_MODIFIED)),
+    }
 }
 
 /// Calls the function for the route and the method. The route must support the method.
 async fn serve_table(
     gateway: &Gateway,
-    caller: &Caller,
     requester: &Requester,
     table: &str,
     route: TableRoute,
@@ -266,7 +260,7 @@ async fn serve_table(
             _ => items::serve(requester, table, key, request).await,
         },
         TableRoute::Owners(key) => owners::serve(requester, table, key, request).await,
-        TableRoute::Watch => watch::serve((gateway, caller), requester, table, request).await,
+        TableRoute::Watch => watch::serve(gateway, requester, table, request).await,
         TableRoute::Indexes(route) => indexes::serve(requester, table, route, request).await,
         TableRoute::Object(key) => {
             Box::pin(objects::serve(gateway, requester, (table, &key), request)).await

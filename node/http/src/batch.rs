@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use futures_util::stream;
 use hyper::Request;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Incoming;
 use quoit_admin::{ChangeDone, KeyChange, Notation};
 use quoit_client::{ConditionError, ConflictPolicy, Key, Table, Written};
-use quoit_gateway::{Need, Requester};
+use quoit_gateway::{Need, Requester, Share};
 use serde_json::{Value as Json, json};
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -49,10 +48,10 @@ const LINE_OVERHEAD_BYTES: usize = 64 << 10;
 /// A batch in progress.
 struct Batch {
     lines: Lines,
-    /// Reserved memory for the lines.
-    _reserved: OwnedSemaphorePermit,
+    /// Reserved memory for the lines. It grows as they arrive.
+    reserved: Share,
     table: Arc<Table>,
-    requester: Arc<Requester>,
+    requester: Requester,
     /// In the order of their lines.
     in_progress: VecDeque<InProgress>,
     /// Sum of the lengths of the lines in progress.
@@ -69,7 +68,7 @@ struct Batch {
 /// An operation that has been started.
 struct InProgress {
     line_bytes: usize,
-    answer: JoinHandle<String>,
+    answer: JoinHandle<(String, Share)>,
 }
 
 /// A batch whose lines can be carried out.
@@ -77,7 +76,7 @@ pub(crate) struct Admitted {
     table: Table,
     line_bytes_max: usize,
     /// Reserved memory for the lines.
-    reserved: OwnedSemaphorePermit,
+    reserved: Share,
 }
 
 /// Checks `POST .../batch` and finds its table, without reading the body.
@@ -100,19 +99,17 @@ pub(crate) async fn admit(
     // Base64 makes a value a third longer. Escapes in text may make it longer still: such a value must go as base64.
     let value_bytes_max = target.limits.value_bytes_max as usize;
     let line_bytes_max = value_bytes_max / 2 * 3 + LINE_OVERHEAD_BYTES;
-    let length = request.body().size_hint().exact();
-    let reserved = length.map_or(LINES_BYTES_MAX as u64, |it| it.min(LINES_BYTES_MAX as u64));
-    Ok(Admitted { table, line_bytes_max, reserved: requester.body_memory().reserve(reserved)? })
+    Ok(Admitted { table, line_bytes_max, reserved: requester.reserve(0)? })
 }
 
 impl Admitted {
     /// Answers the batch, while its lines arrive.
     pub(crate) fn serve(self, requester: Requester, request: Request<Incoming>) -> Response {
         let batch = Batch {
-            _reserved: self.reserved,
+            reserved: self.reserved,
             lines: Lines::new(request.into_body(), self.line_bytes_max),
             table: Arc::new(self.table),
-            requester: Arc::new(requester),
+            requester,
             in_progress: VecDeque::new(),
             line_bytes: 0,
             line: 0,
@@ -130,14 +127,17 @@ impl Batch {
     /// Returns the next line of the answer. Meanwhile starts the operations of new lines, up to the limits.
     async fn next(&mut self) -> Option<String> {
         loop {
-            let is_full =
-                self.in_progress.len() >= IN_FLIGHT_MAX || self.line_bytes >= LINES_BYTES_MAX;
+            let is_full = self.in_progress.len() >= IN_FLIGHT_MAX
+                || self.line_bytes >= LINES_BYTES_MAX
+                || !self.in_progress.is_empty() && self.requester.is_behind();
             if is_full || self.ended {
                 let answer = first_answer(&mut self.in_progress).await;
                 self.remove_first();
                 let last = || self.problem.take().map(|problem| problem_line(self.line, &problem));
                 return answer.or_else(last);
             }
+            let reserve =
+                |bytes| self.requester.reserve_more(&mut self.reserved, self.line_bytes + bytes);
             // `biased`: return a finished answer before reading more lines. Its client may wait for it before sending
             // the next line.
             tokio::select! {
@@ -146,7 +146,7 @@ impl Batch {
                     self.remove_first();
                     return Some(answer);
                 }
-                line = self.lines.next() => self.on_line(line),
+                line = self.lines.next(reserve) => self.on_line(line),
                 () = tokio::time::sleep_until(self.deadline) => self.on_line(Err(Problem::new(
                     Kind::TooSlow,
                     format!("a batch may take {} s: send the other lines in another batch", LIFETIME.as_secs()),
@@ -177,7 +177,10 @@ impl Batch {
                     let detail = format!("a batch may have at most {OPERATIONS_MAX} lines");
                     return self.end_early(Problem::invalid(detail));
                 }
-                self.start(line);
+                match self.requester.confirm() {
+                    Ok(()) => self.start(line),
+                    Err(refusal) => self.end_early(refusal.into()),
+                }
             }
         }
     }
@@ -192,7 +195,7 @@ impl Batch {
 
     fn start(&mut self, line: Line) {
         let (number, table) = (self.line, Arc::clone(&self.table));
-        let requester = Arc::clone(&self.requester);
+        let requester = self.requester.clone();
         let line_bytes = match &line {
             Line::Whole(bytes) => bytes.len(),
             Line::TooLong => 0,
@@ -208,13 +211,15 @@ impl Batch {
                 }),
                 Line::TooLong => Err(Problem::not_done(Kind::TooLarge, "the line is too long")),
             };
-            match done {
+            let text = match done {
                 Ok(mut document) => {
                     document["line"] = number.into();
                     format!("{document}\n")
                 }
                 Err(problem) => problem_line(number, &problem),
-            }
+            };
+            let memory = requester.unread(text.len());
+            (text, memory)
         });
         self.in_progress.push_back(InProgress { line_bytes, answer });
     }
@@ -223,7 +228,7 @@ impl Batch {
 /// Waits for the answer of the first operation; `None` if no operation is in progress.
 async fn first_answer(in_progress: &mut VecDeque<InProgress>) -> Option<String> {
     let answer = &mut in_progress.front_mut()?.answer;
-    Some(answer.await.unwrap_or_else(|_| panicked()))
+    Some(answer.await.map_or_else(|_| panicked(), |(text, _)| text))
 }
 
 /// The answer of an operation whose task has panicked.

@@ -37,6 +37,15 @@ pub fn requests(bytes: &[u8]) {
     }
     let _ = accept::choose(&headers, &[("multipart/mixed", 'm'), ("application/json", 'j')]);
     let _ = bearer_token(&headers);
+    let forwarded = headers
+        .get_all(HOST)
+        .iter()
+        .map(|it| (HeaderName::from_static("x-forwarded-for"), it.clone()))
+        .collect();
+    let proxies = quoit_gateway::TrustedProxies::parse(&["10.0.0.0/8"]).expect("it is a network");
+    let stranger = ([192, 0, 2, 7], 1).into();
+    assert_eq!(proxies.client_of(stranger, &forwarded), stranger, "only proxies name clients");
+    proxies.client_of(([10, 0, 0, 1], 1).into(), &forwarded);
     for name in TRACE_HEADERS.map(HeaderName::from_static) {
         let traced =
             headers.get_all(AUTHORIZATION).iter().map(|value| (name.clone(), value.clone()));

@@ -29,8 +29,7 @@ pub(crate) async fn serve(
     let timeout = query.timeout()?;
     let target = requester.writable_table(table, timeout).await?;
     let key = keys::key(partition, &query, &target)?;
-    let held =
-        requester.body_memory().read(request.into_body(), target.limits.value_bytes_max).await?;
+    let held = requester.read(request.into_body(), target.limits.value_bytes_max).await?;
     let table = target.with_timeout(timeout).table_until_deadline();
     Ok(match make(&table, &key, &read(&held.bytes)?, repeats).await? {
         Some(items) => response::json(StatusCode::OK, &items),

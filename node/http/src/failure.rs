@@ -45,9 +45,7 @@ impl From<Refusal> for Problem {
             Refusal::Forbidden { is_write: true, .. } => {
                 problem(Kind::Forbidden).closing().with_outcome(WriteOutcome::NotDone)
             }
-            Refusal::TooManyRequests | Refusal::TooManyBodies => {
-                problem(Kind::Overloaded).closing()
-            }
+            Refusal::NoRoom(_) => problem(Kind::Overloaded).closing(),
             Refusal::TooManyTransfers => problem(Kind::Throttled).closing(),
             Refusal::BodyTooLarge(_) => problem(Kind::TooLarge).closing(),
             Refusal::BodyTooSlow => problem(Kind::TooSlow).closing(),

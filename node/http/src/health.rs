@@ -2,6 +2,9 @@
 //!
 //! A node that serves does not count as a replica yet while it is refilled, or while its peers take it for down. A rolling
 //! update that went on then would leave keys with one replica of three. So `/readyz?full` waits for both.
+//!
+//! `/readyz?serving` is for load balancers, and fails while the node reaches no majority. `/readyz` never asks for one, and `?full` only
+//! once the node has had one. So an orchestrator that starts one node after the other can start a whole cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,8 +47,14 @@ impl Readiness {
         query: Option<&str>,
         gateway: &Gateway,
     ) -> Result<Response, Problem> {
-        let is_full = asks_for_full(query)?;
-        let Health { unready_reasons: mut reasons, replica, .. } = gateway.host().health();
+        let is_full = asks_for(query, "full")?;
+        let Health { unready_reasons: mut reasons, replica, isolation, had_majority, .. } =
+            gateway.health();
+        if asks_for(query, "serving")? {
+            reasons = gateway.obstacles();
+        } else if is_full && had_majority {
+            reasons.extend(isolation);
+        }
         if is_full && reasons.is_empty() {
             reasons = match replica {
                 None => vec!["starting".to_owned()],
@@ -79,13 +88,13 @@ impl Readiness {
 }
 
 /// Other parameters are ignored, because some health checks add their own.
-fn asks_for_full(query: Option<&str>) -> Result<bool, Problem> {
-    let is_full = |pair: &&str| pair.split('=').next() == Some("full");
-    let pair = query.unwrap_or_default().split('&').find(is_full);
-    match Query::parse(pair, &["full"])?.bytes("full").as_deref() {
+fn asks_for(query: Option<&str>, name: &'static str) -> Result<bool, Problem> {
+    let is_named = |pair: &&str| pair.split('=').next() == Some(name);
+    let pair = query.unwrap_or_default().split('&').find(is_named);
+    match Query::parse(pair, &[name])?.bytes(name).as_deref() {
         None | Some(b"false") => Ok(false),
         Some(b"" | b"true") => Ok(true),
-        Some(_) => Err(Problem::invalid("write full, full=true or full=false".to_owned())),
+        Some(_) => Err(Problem::invalid(format!("write {name}, {name}=true or {name}=false"))),
     }
 }
 
@@ -186,6 +195,6 @@ mod tests {
     fn only_the_parameter_full_is_read() {
         let asked = ["full", "a=1&full=true", "full=false", "fuller", "full=1"];
         let expected = [Some(true), Some(true), Some(false), Some(false), None];
-        assert_eq!(asked.map(|query| asks_for_full(Some(query)).ok()), expected);
+        assert_eq!(asked.map(|query| asks_for(Some(query), "full").ok()), expected);
     }
 }

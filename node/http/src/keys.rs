@@ -78,8 +78,7 @@ pub(crate) async fn put(
         // is repeated: it may have made its own condition false.)
         conditions.check(&target, &key).await.map_err(Problem::closing)?;
     }
-    let body =
-        requester.body_memory().read(request.into_body(), target.limits.value_bytes_max).await?;
+    let body = requester.read(request.into_body(), target.limits.value_bytes_max).await?;
     let target = target.with_timeout(timeout);
     let value = notation(&target).stored_value(&key, body.bytes.clone())?;
     if let Some(exact) = conditions.exact(&target) {

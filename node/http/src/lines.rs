@@ -45,8 +45,12 @@ impl Lines {
         Self { body, buffer: Buffer { line_bytes_max, ..Buffer::default() } }
     }
 
-    /// Returns the next line, or `None` at the end of the body. Keeps its place if the returned future is dropped.
-    pub(crate) async fn next(&mut self) -> Result<Option<Line>, Problem> {
+    /// Returns the next line, or `None` at the end of the body. Keeps its place if the returned future is dropped. `reserve` gets the
+    /// size to which the buffer is about to grow.
+    pub(crate) async fn next(
+        &mut self,
+        mut reserve: impl FnMut(usize) -> Result<(), Refusal>,
+    ) -> Result<Option<Line>, Problem> {
         loop {
             if let Some(line) = take_line(&mut self.buffer) {
                 return Ok(Some(line));
@@ -58,6 +62,7 @@ impl Lines {
             match frame.map_err(|_| Refusal::BodyTooSlow)? {
                 Some(frame) => {
                     if let Ok(data) = frame.map_err(Refusal::BodyBroken)?.into_data() {
+                        reserve(self.buffer.rest.len() + data.len())?;
                         self.buffer.rest.extend_from_slice(&data);
                     }
                 }

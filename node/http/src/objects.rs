@@ -1,5 +1,7 @@
 //! `/v1/buckets/{bucket}/objects/{key}`: the objects of buckets, as streams. Listings and uploads in parts need the S3 endpoint.
 
+use std::time::Instant;
+
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{
     CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, HeaderValue,
@@ -64,9 +66,10 @@ async fn put(
 ) -> Result<Response, Problem> {
     let (attributes, size) = (attributes_of(headers, METADATA), body.size_hint().exact());
     attributes.check()?;
-    let _memory = requester.transfers().reserve(size).await?;
+    let mut transfer = requester.transfer(size).await?;
     let mut writer = Writer::new(bucket.upload(key, size)?, ());
-    while let Some(bytes) = next_bytes(&mut body).await? {
+    while let (since, Some(bytes)) = (Instant::now(), next_bytes(&mut body).await?) {
+        writer.set_ahead(transfer.pace(bytes.len(), since));
         writer.write(bytes).await?;
     }
     let info = writer

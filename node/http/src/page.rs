@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use hyper::{Request, StatusCode};
 use quoit_admin::{ClusterOverview, KnownChanges, Load};
 use quoit_client::{ClusterRecord, NodeId, NodeStatus};
-use quoit_gateway::{Caller, Gateway, Need, holding};
+use quoit_gateway::{Caller, Gateway, Need};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -77,19 +77,25 @@ impl ClusterDocument {
         request: &Request<Incoming>,
         gateway: &Gateway,
     ) -> Result<Response, Problem> {
-        let requester = gateway.authenticate(caller, request, bearer_token(request.headers()))?;
+        let requester =
+            gateway.authenticate(caller, request, bearer_token(request.headers())).await?;
         requester.check(Need::Observe)?;
         let query = Query::parse(request.uri().query(), &["ring"])?;
         let known = query.number("ring", 0..=u64::MAX)?;
-        let permit = gateway.admit()?;
+        requester.admit()?;
         let overview = self.overview(gateway).await?;
         let mut document = Value::clone(&overview.document);
+        if !requester.sees_all_keys() {
+            for list in ["hot_keys", "large_sets", "slow_keys"] {
+                document[list] = Value::Array(Vec::new());
+            }
+        }
         document["asked"] = self.node.to_string().into();
         if known != Some(overview.record.epoch.0) {
             document["ring"] = ring_json(&overview.record);
         }
         let answer = response::json(StatusCode::OK, &document);
-        Ok(holding(with_browser_policy(answer, "no-store"), permit))
+        Ok(with_browser_policy(answer, "no-store"))
     }
 
     /// Fetches an overview every [`history::STEP`], so that a newly opened page shows the last ten minutes. Never

@@ -14,7 +14,7 @@ pub(crate) fn bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
 }
 
 /// Refuses a request for which the client lacks the right. This comes before all other checks of the route, so that such a
-/// request takes no permit, and is always noted in the audit log.
+/// request takes no room, and is always noted in the audit log.
 pub(crate) fn check(
     requester: &Requester,
     route: &DataRoute,

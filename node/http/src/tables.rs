@@ -302,7 +302,7 @@ pub(crate) async fn receive_change(
     }
     let preconditions = Preconditions::of_headers(headers)?;
     let client = requester.client(Need::Change(name), TIMEOUT).await?;
-    let held = requester.body_memory().read(request.into_body(), body::JSON_BYTES_MAX).await?;
+    let held = requester.read(request.into_body(), body::JSON_BYTES_MAX).await?;
     Ok((client, preconditions, held))
 }
 

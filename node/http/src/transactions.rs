@@ -41,7 +41,7 @@ pub(crate) async fn serve(
 ) -> Result<Response, Problem> {
     let not_done = |problem: Problem| problem.with_outcome(WriteOutcome::NotDone);
     let (timeout, identity) = read_head(&request).map_err(|it| not_done(it).closing())?;
-    let held = requester.body_memory().read(request.into_body(), TRANSACTION_JSON_BYTES_MAX).await;
+    let held = requester.read(request.into_body(), TRANSACTION_JSON_BYTES_MAX).await;
     let held = held.map_err(|refusal| not_done(refusal.into()))?;
     // As for a `PUT`, the time begins when the body has arrived.
     let prepared = prepare(requester, &held.bytes, Instant::now() + timeout).await;

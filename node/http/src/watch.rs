@@ -12,7 +12,7 @@ use futures_util::{FutureExt, stream};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue};
 use quoit_admin::Notation;
 use quoit_client::feed::{Event, Scope, Start, Watch, WatchError};
-use quoit_gateway::{Caller, EventRoom, Gateway, HttpRequest, Need, Requester, holding, streamed};
+use quoit_gateway::{Gateway, HttpRequest, Requester, Share, holding, streamed};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -22,7 +22,6 @@ use crate::accept;
 use crate::problem::{Kind, Problem};
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
-use crate::rights::bearer_token;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
@@ -43,16 +42,12 @@ const STALL: Duration = Duration::from_secs(1);
 struct Sending {
     watch: Watch,
     notation: Notation,
-    table: String,
-    // For the checks of the client's rights.
-    gateway: Gateway,
-    caller: Caller,
-    request: HttpRequest,
+    requester: Requester,
 }
 
 /// Opens a watch, and answers with its events until the client disconnects.
 pub(crate) async fn serve(
-    (gateway, caller): (&Gateway, &Caller),
+    gateway: &Gateway,
     requester: &Requester,
     table: &str,
     request: HttpRequest,
@@ -60,12 +55,7 @@ pub(crate) async fn serve(
     let query = Query::parse(request.uri().query(), &["key", "sort", "from"])?;
     accept::choose(request.headers(), &[(EVENT_STREAM, ())])?;
     let start = start_of(&request, &query)?;
-    let place = gateway.admit_watch().map_err(|most| {
-        let detail = format!(
-            "this node serves {most} watches, its maximum: ask another node, or end other watches"
-        );
-        Problem::new(Kind::Overloaded, detail).closing()
-    })?;
+    let place = requester.admit_watch()?;
     let target = requester.readable_table(table, TIMEOUT).await?;
     let interruption = gateway.interruption();
     let notation = Notation::of(target.table.definition());
@@ -81,8 +71,7 @@ pub(crate) async fn serve(
         return Err(WatchError::FeedEnded.into());
     }
     let watch = watch.sharing(gateway.shared_reads()).read_ahead(READ_AHEAD_BYTES);
-    let (gateway, caller) = (gateway.clone(), caller.clone());
-    let sending = Sending { watch, notation, table: table.to_owned(), gateway, caller, request };
+    let sending = Sending { watch, notation, requester: requester.clone() };
     let (sender, chunks) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -156,19 +145,19 @@ impl Sending {
             let text;
             (text, goes_on) = self.chunk(next, &mut held);
             chunk = match room {
-                Some(room) => room.fill(text),
+                Some(room) => room.fill(text.into_bytes().into_boxed_slice().into()),
                 None => text.into(),
             };
         }
     }
 
     /// Waits for the memory for the text of an event; `None` if the event is small.
-    async fn room_for(&mut self, event: &Event) -> Option<EventRoom> {
+    async fn room_for(&mut self, event: &Event) -> Option<Share> {
         if !is_large(event) {
             return None;
         }
         let bytes = size_bytes(event).saturating_mul(TEXT_GROWTH_MAX) + CHUNK_BYTES;
-        let mut room = pin!(self.gateway.event_memory().reserve(bytes));
+        let mut room = pin!(self.requester.event_room(bytes));
         if let Ok(room) = timeout(STALL, &mut room).await {
             return Some(room);
         }
@@ -186,7 +175,7 @@ impl Sending {
         held: &mut Option<Event>,
     ) -> (String, bool) {
         let mut chunk = String::new();
-        if let Err(problem) = self.check_rights() {
+        if let Err(problem) = self.requester.confirm().map_err(Problem::from) {
             // Without an id, because the cursor has passed an event that is not sent.
             return (
                 format!("event: problem\ndata: {}\n\n", response::json_text(&problem.document())),
@@ -205,13 +194,6 @@ impl Sending {
         let goes_on = error.is_transient();
         self.put_message(&mut chunk, Some("problem"), &Problem::from(error).document());
         (chunk, goes_on)
-    }
-
-    /// Refuses a client whose token, certificate or role was revoked since the watch began.
-    fn check_rights(&self) -> Result<(), Problem> {
-        let token = bearer_token(self.request.headers());
-        let requester = self.gateway.authenticate(&self.caller, &self.request, token)?;
-        Ok(requester.check_action(Need::Read(&self.table), "watch")?)
     }
 
     /// Appends a message with the present cursor. JSON has no line ends, so the data is one line.

@@ -13,9 +13,8 @@ use hyper::{HeaderMap, Method};
 use quoit_client::NodeId;
 use quoit_gateway::{
     Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, Hosted, HttpRequest,
-    HttpResponse, SignedHead, TraceParent, TracedCall, holding,
+    HttpResponse, SignedHead, TraceParent, TracedCall,
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::address::{Address, Query};
 use crate::call::Call;
@@ -25,7 +24,7 @@ use crate::host::{check_path_style, resolve};
 use crate::operation::Operation;
 use crate::payload::Payload;
 use crate::reply::{Outcome, Reply};
-use crate::{buckets, cors, lifecycle, listing, multipart, objects, unsupported};
+use crate::{buckets, cors, lifecycle, listing, multipart, objects, probe, unsupported};
 
 /// The endpoint with S3's API. It needs a port of its own: the names of buckets would collide with other paths, and a stored page must not
 /// run in the origin of the node's web page.
@@ -42,7 +41,6 @@ pub struct S3 {
 struct Progress {
     name: Option<&'static str>,
     trace: Option<TraceParent>,
-    permit: Option<OwnedSemaphorePermit>,
     bucket: Option<String>,
     /// Headers of the answer, whatever its outcome.
     headers: Vec<(HeaderName, String)>,
@@ -71,7 +69,6 @@ impl S3 {
         let address = Address::of(head.uri.path(), &hosted)?;
         if head.method == Method::OPTIONS {
             progress.name = Some("Preflight");
-            let _permit = gateway.admit()?;
             return cors::preflight(gateway, &address.bucket, &head.headers).await;
         }
         progress.headers = cors::headers_of_answer(gateway, &address.bucket, head).await;
@@ -84,7 +81,8 @@ impl S3 {
             unsupported::check_form(head)?;
         }
 
-        let SignedHead { requester, chunks } = gateway.authenticate_head(caller, head, &hosted)?;
+        let SignedHead { requester, chunks } =
+            gateway.authenticate_head(caller, head, &hosted).await?;
         if chunks.is_none() {
             // A browser shows its certificate also for the pages of other sites.
             if head.headers.contains_key(ORIGIN) && progress.headers.is_empty() {
@@ -94,7 +92,8 @@ impl S3 {
             // Any signature is accepted, so the script of a stored page could read all buckets.
             progress.headers.push((CONTENT_SECURITY_POLICY, "sandbox".to_owned()));
         }
-        (payload.signatures, progress.permit) = (chunks, Some(gateway.admit()?));
+        payload.signatures = chunks;
+        requester.admit()?;
         if hosted == Hosted::Elsewhere {
             check_path_style(gateway, head, &address, &query).await?;
         }
@@ -208,6 +207,9 @@ impl Endpoint for S3 {
         request: HttpRequest,
         gateway: &Gateway,
     ) -> HttpResponse {
+        if probe::is_probe(&request) {
+            return probe::answer(gateway);
+        }
         let (began, (head, body), mut progress) =
             (Instant::now(), request.into_parts(), Progress::default());
         let mut payload = Payload::new(&head.headers, body);
@@ -253,7 +255,6 @@ impl Endpoint for S3 {
                 took,
             });
         }
-        // The answer takes memory until it is sent: keep the permit until then.
-        holding(response, progress.permit)
+        response
     }
 }

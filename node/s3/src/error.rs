@@ -223,9 +223,7 @@ impl From<Refusal> for Error {
             | Refusal::ForeignOrigin
             | Refusal::Unauthenticated(_)
             | Refusal::Forbidden { .. } => Code::AccessDenied,
-            Refusal::TooManyRequests | Refusal::TooManyBodies | Refusal::TooManyTransfers => {
-                Code::SlowDown
-            }
+            Refusal::NoRoom(_) | Refusal::TooManyTransfers => Code::SlowDown,
             Refusal::BodyTooLarge(_) => Code::MaxMessageLengthExceeded,
             Refusal::BodyTooSlow => Code::RequestTimeout,
             Refusal::BodyBroken(_) => Code::IncompleteBody,

@@ -30,6 +30,7 @@ mod multipart;
 mod objects;
 mod operation;
 mod payload;
+mod probe;
 mod reply;
 mod unsupported;
 mod xml;

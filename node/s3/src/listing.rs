@@ -145,11 +145,8 @@ impl Page {
         let mut range = ListingRange::of(text("prefix"));
         (range.delimiter, range.after) = (text("delimiter"), text(after));
         range.limit = call.query.number(limit)?.unwrap_or(range.limit);
-        let _memory = call
-            .requester
-            .transfers()
-            .reserve(Some(range.limit.min(1_000) as u64 * ENTRY_BYTES))
-            .await?;
+        let _memory =
+            call.requester.transfer(Some(range.limit.min(1_000) as u64 * ENTRY_BYTES)).await?;
         match call.query.get("encoding-type") {
             encoding @ (None | Some("url")) => {
                 Ok(Self { range, is_escaped: encoding.is_some(), _memory })

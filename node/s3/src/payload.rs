@@ -5,6 +5,8 @@
 
 mod chunked;
 
+use std::time::Instant;
+
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -111,9 +113,10 @@ impl Payload {
             }
             (sent, _) => sent.or(required),
         };
-        let _memory = call.requester.transfers().reserve(reception.length).await?;
+        let mut transfer = call.requester.transfer(reception.length).await?;
         let mut writer = Writer::new(upload, reception.hashes(algorithm));
-        while let Some(bytes) = reception.next().await? {
+        while let (since, Some(bytes)) = (Instant::now(), reception.next().await?) {
+            writer.set_ahead(transfer.pace(bytes.len(), since));
             check_size(reception.received)?;
             writer.write(bytes).await?;
         }
@@ -140,19 +143,20 @@ impl Payload {
             }
         };
         check(length.unwrap_or(0))?;
-        let _memory = call
-            .requester
-            .body_memory()
-            .reserve((length.unwrap_or(DOCUMENT_BYTES_MAX) * TREE_FACTOR).min(TREE_BYTES_MAX))?;
+        let mut memory = call.requester.reserve(0)?;
         let (mut reception, mut whole) =
             (Reception::new(self, call.headers, length, has_checksum)?, Vec::new());
         while let Some(bytes) = reception.next().await? {
             check(reception.received)?;
+            call.requester.reserve_more(&mut memory, whole.len() + bytes.len())?;
             whole.extend_from_slice(&bytes);
         }
+        let tree_bytes = (whole.len() as u64 * TREE_FACTOR).min(TREE_BYTES_MAX);
+        call.requester.reserve_more(&mut memory, tree_bytes as usize)?;
         let mut hashes = reception.hashes(reception.checksum.as_ref().map(|it| it.0));
         hashes.update(&whole);
         reception.verify(|| Etag::of(&whole), hashes)?;
+        call.requester.confirm()?;
         convert(&if whole.is_empty() { Element::default() } else { Element::parse(&whole, root)? })
     }
 

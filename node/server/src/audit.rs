@@ -1,16 +1,17 @@
-//! The audit log: administrative actions, and requests that were refused because of the client's role.
+//! The audit log: administrative actions, failed authentications, and requests that were refused because of the client's role.
 //!
 //! Each line is a JSON object in pure ASCII. So no name or message can forge a line or confuse a terminal. The log
 //! contains no keys, no values and no secrets. A full file is renamed to `FILE.1`, `FILE.1` to `FILE.2` and so on, up
 //! to a number of files. At most [`REFUSALS_PER_MINUTE_MAX`] refusals are written per minute, so that nobody can push
-//! out older lines with them.
+//! out older lines with them. Failed authentications have as many lines of their own, one for each name and host.
 //!
 //! A separate thread writes and syncs the log, so no request waits for the disk. If its queue is full, lines are left
 //! out, and the next line says how many.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -55,6 +56,8 @@ pub enum AuditOutcome {
     Unknown,
     /// The role of the client does not allow the action, which is not done.
     Forbidden,
+    /// The credentials are not accepted. The client's name is only claimed.
+    Unauthenticated,
 }
 
 /// The way in which a request reached the node.
@@ -130,6 +133,8 @@ struct Throttle {
     /// When the current minute began.
     minute: Instant,
     refusals: u32,
+    /// The claimed names and the hosts of the failed authentications in this minute.
+    strangers: BTreeSet<(String, Option<IpAddr>)>,
     left_out: u64,
 }
 
@@ -150,7 +155,12 @@ impl AuditLog {
             .name("audit".to_owned())
             .spawn(move || files.write_all(&queue))
             .map_err(failed)?;
-        let throttle = Throttle { minute: Instant::now(), refusals: 0, left_out: 0 };
+        let throttle = Throttle {
+            minute: Instant::now(),
+            refusals: 0,
+            strangers: BTreeSet::new(),
+            left_out: 0,
+        };
         Ok(Self(Some(Arc::new(Inner { lines, throttle: Mutex::new(throttle) }))))
     }
 
@@ -158,7 +168,7 @@ impl AuditLog {
     pub fn note(&self, entry: &Entry) {
         let Some(inner) = &self.0 else { return };
         let mut throttle = inner.throttle.lock().unwrap_or_else(PoisonError::into_inner);
-        if !throttle.admits(entry.outcome) {
+        if !throttle.admits(entry) {
             throttle.left_out += 1;
             return;
         }
@@ -170,15 +180,22 @@ impl AuditLog {
 }
 
 impl Throttle {
-    fn admits(&mut self, outcome: AuditOutcome) -> bool {
-        if outcome != AuditOutcome::Forbidden {
-            return true;
-        }
+    fn admits(&mut self, entry: &Entry) -> bool {
         if self.minute.elapsed() >= MINUTE {
             (self.minute, self.refusals) = (Instant::now(), 0);
+            self.strangers.clear();
         }
-        self.refusals = self.refusals.saturating_add(1);
-        self.refusals <= REFUSALS_PER_MINUTE_MAX
+        match entry.outcome {
+            AuditOutcome::Forbidden => {
+                self.refusals = self.refusals.saturating_add(1);
+                self.refusals <= REFUSALS_PER_MINUTE_MAX
+            }
+            AuditOutcome::Unauthenticated => {
+                self.strangers.len() < REFUSALS_PER_MINUTE_MAX as usize
+                    && self.strangers.insert((cut(&entry.who), entry.address.map(|it| it.ip())))
+            }
+            AuditOutcome::Done | AuditOutcome::NotDone | AuditOutcome::Unknown => true,
+        }
     }
 }
 

@@ -17,8 +17,9 @@ use quoit_protocol::facts::Label;
 use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
+use quoit_protocol::share::SHARE_IS_USED;
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, Seen, TraceId};
-use quoit_ring::access::Access;
+use quoit_ring::access::{Access, TENANTS_SINCE};
 use quoit_ring::{ClusterRecord, TableId};
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
@@ -52,6 +53,8 @@ pub(crate) struct Callers {
     rules: AccessRules,
     /// The rules of the cluster record; `None` if it has never had any.
     recorded: Option<Access>,
+    /// The [version](ClusterRecord::version) of that record.
+    version: u16,
     audit: AuditLog,
     connected: HashMap<ConnectionId, Caller>,
     in_flight: HashMap<(ConnectionId, u64), InFlight>,
@@ -59,7 +62,14 @@ pub(crate) struct Callers {
 
 impl Callers {
     pub(crate) fn new(rules: AccessRules, audit: AuditLog) -> Self {
-        Self { rules, recorded: None, audit, connected: HashMap::new(), in_flight: HashMap::new() }
+        Self {
+            rules,
+            recorded: None,
+            version: 0,
+            audit,
+            connected: HashMap::new(),
+            in_flight: HashMap::new(),
+        }
     }
 
     /// Takes the roles of the node's configuration.
@@ -71,6 +81,7 @@ impl Callers {
     /// Takes the rules of a cluster record. Returns whether they have changed.
     pub(crate) fn follow(&mut self, record: &ClusterRecord) -> bool {
         let recorded = record.extension.as_ref().map(|extension| &extension.access);
+        self.version = record.version();
         let has_changed = recorded != self.recorded.as_ref();
         if has_changed {
             self.recorded = recorded.cloned();
@@ -115,6 +126,19 @@ impl Callers {
                 }
                 return self.withhold_rules(connection, message);
             }
+            ClientResponse::Access(answer) if !self.knows(connection, TENANTS_SINCE) => {
+                return answer.rules.simplify();
+            }
+            ClientResponse::Status(status) => {
+                let sees_keys =
+                    self.connected.get(&connection).is_some_and(|it| it.rights.sees_all_keys());
+                if let Some(activity) = status.activity.as_mut().filter(|_| !sees_keys) {
+                    activity.hot_keys.clear();
+                    activity.large_sets.clear();
+                    activity.slow_keys.clear();
+                }
+                return;
+            }
             _ => return,
         };
         // An older client takes every context that is not empty for that of a key that was written.
@@ -154,6 +178,14 @@ impl Callers {
             layout.rescalings.clear();
             layout.marks.clear();
         }
+        if !self.knows(connection, TENANTS_SINCE)
+            && let Some(extension) = &mut record.extension
+        {
+            extension.version = 0;
+            if extension.access.is_for_tenants() {
+                extension.access = Access::default();
+            }
+        }
         // The client would refuse the names of hidden tables. Its plans need none of them, except to spread fragments over the racks.
         if !self.knows(connection, TRACKING_SINCE) {
             record.tables.retain(|table| !table.is_hidden());
@@ -176,12 +208,12 @@ impl Callers {
     fn withhold_rules(&self, connection: ConnectionId, message: &mut ClientResponse) {
         let caller = self.connected.get(&connection);
         let is_older_node =
-            |it: &Caller| it.version < ACCESS_SINCE && matches!(*it.bearer, Bearer::Node(_));
+            |it: &Caller| it.version < self.version && matches!(*it.bearer, Bearer::Node(_));
         let knows_extension = self.knows(connection, ACCESS_SINCE);
         let may_see = |it: &Caller| knows_extension && it.rights.refuse(Need::Operate).is_none();
-        if self.recorded.is_some() && caller.is_some_and(is_older_node) {
+        if caller.is_some_and(is_older_node) {
             // The older node would join, and serve by HTTP, without knowing the rules.
-            let reason = "the cluster record has access rules or schemas of tables, which the version of the asking node cannot read: upgrade it";
+            let reason = "the cluster record has access rules, schemas of tables or other parts which the version of the asking node cannot read: upgrade it";
             *message = not_done(FailureCode::Protocol, reason).into();
         } else if !caller.is_some_and(may_see) {
             for record in records_in(message) {
@@ -263,6 +295,12 @@ impl Callers {
             // all: audit it as a refused connection.
             return self.note_forbidden(connection, "connect", failure);
         };
+        if failure.is_some_and(|it| it.message.ends_with(SHARE_IS_USED))
+            && let Some(caller) = self.connected.get(&connection)
+        {
+            let pool = if watched.is_some() { "watches by QUIC" } else { "operations by QUIC" };
+            metrics.refusals.count(pool, caller.rights.name());
+        }
         if watched.is_some() {
             // The request has waited for events, so its duration would spoil the latencies.
             return self.note_forbidden(connection, "watch", failure);

@@ -91,7 +91,7 @@ pub struct EventLoop {
     limits: watch::Receiver<RequestLimits>,
     reload_refusal: watch::Receiver<Option<String>>,
     file_rules: watch::Receiver<Arc<FileRules>>,
-    /// The fingerprints of these rules and a problem with the cluster secret, for the status; `None` if they must be computed
+    /// The fingerprints of these rules and a problem with the token secret, for the status; `None` if they must be computed
     /// again.
     files_report: Option<(Fingerprints, Option<String>)>,
     recorded_rules: RecordedRules,

@@ -15,7 +15,9 @@ use quoit_certificates::authority::{
 };
 use quoit_certificates::material::{TlsMaterial, revocation_lists};
 use quoit_certificates::roles::{AccessRules, AccessSettings};
-use quoit_protocol::status::{NodeStatus, REVOKED_FINGERPRINT, ROLES_FINGERPRINT};
+use quoit_protocol::status::{
+    NodeStatus, REVOKED_FINGERPRINT, ROLES_FINGERPRINT, SERVES_BACKUPS, SERVES_HTTP, SERVES_S3,
+};
 use quoit_ring::access::{Access, AccessToken, Grant, Revocation};
 
 /// What the files of a node say about access.
@@ -30,14 +32,16 @@ pub struct FileRules {
     serves_data: bool,
     /// The names of the cluster's own authorities.
     authorities: Vec<String>,
+    /// The entries of the status that say what the node is configured to serve.
+    pub(crate) services: Vec<(&'static str, bool)>,
 }
 
-/// The cluster secret cannot be used. Nothing was changed.
+/// The token secret cannot be used. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-#[error("the cluster secret (access.secret_file) is unusable")]
+#[error("the token secret (access.secret_file) is unusable")]
 pub struct SecretError(#[source] AuthorityError);
 
-/// Reads the cluster secret. By default, it is beside `key_file`, the node's private key.
+/// Reads the token secret. By default, it is beside `key_file`, the node's private key.
 pub fn read_secret(
     settings: &AccessSettings,
     key_file: &Path,
@@ -68,7 +72,19 @@ impl FileRules {
         };
         let authorities = Parsed::read_pem(&tls.authority_pem).unwrap_or_default();
         let authorities = authorities.into_iter().map(|authority| authority.subject).collect();
-        Self { roles, written, secret, serves_data, authorities }
+        Self { roles, written, secret, serves_data, authorities, services: Vec::new() }
+    }
+
+    /// Lets the status say whether the node has the S3 endpoint, and the settings for backups.
+    pub fn serving(self, s3: bool, backups: bool) -> Self {
+        Self {
+            services: vec![
+                (SERVES_HTTP, self.serves_data),
+                (SERVES_S3, s3),
+                (SERVES_BACKUPS, backups),
+            ],
+            ..self
+        }
     }
 
     /// A problem for the node's status, if the node cannot verify the signatures of some `recorded` tokens.
@@ -86,7 +102,7 @@ impl FileRules {
             count => format!(" and {count} more"),
         };
         Some(format!(
-            "it lacks the cluster secret for token {} of {}{more}, and cannot verify their signatures: give it the \
+            "it lacks the token secret for token {} of {}{more}, and cannot verify their signatures: give it the \
              cluster.secret of the other nodes and reload it, or replace these tokens",
             first.id(),
             first.name

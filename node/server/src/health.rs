@@ -18,6 +18,8 @@ pub struct NodeHealth {
     /// The reasons why the node does not serve; empty while it serves.
     unready: Mutex<Vec<String>>,
     replica: Mutex<Option<(NodeId, u32)>>,
+    /// Why the node reaches too few members, and whether it has ever reached enough.
+    isolation: Mutex<(Option<String>, bool)>,
 }
 
 impl NodeHealth {
@@ -28,6 +30,7 @@ impl NodeHealth {
             heartbeat: AtomicU64::new(0),
             unready: Mutex::new(vec!["starting".to_owned()]),
             replica: Mutex::new(None),
+            isolation: Mutex::default(),
         })
     }
 
@@ -60,6 +63,19 @@ impl NodeHealth {
     /// The arguments of the last [`NodeHealth::set_replica`].
     pub fn replica(&self) -> Option<(NodeId, u32)> {
         *self.replica.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes why a ready node reaches too few members; `None` if it reaches enough.
+    pub fn set_isolation(&self, reason: Option<String>) {
+        let (isolation, had_majority) =
+            &mut *self.isolation.lock().unwrap_or_else(PoisonError::into_inner);
+        *had_majority |= reason.is_none();
+        *isolation = reason;
+    }
+
+    /// The argument of the last [`NodeHealth::set_isolation`], and whether any was `None`.
+    pub fn isolation(&self) -> (Option<String>, bool) {
+        self.isolation.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Whether the event loop has last noted that the node serves.
@@ -103,6 +119,7 @@ mod tests {
             heartbeat: AtomicU64::new(0),
             unready: Mutex::new(Vec::new()),
             replica: Mutex::new(None),
+            isolation: Mutex::default(),
         };
         // No heartbeat yet: the node is starting.
         assert_eq!(health.stuck(), None);

@@ -13,6 +13,7 @@ mod directories;
 mod labels;
 mod quotas;
 mod recent;
+mod refusals;
 mod series;
 mod shards;
 mod status;
@@ -91,6 +92,8 @@ pub struct Metrics {
     datacenters: DatacenterSeries,
     spans: Family<[(&'static str, &'static str); 1], Counter>,
     apis: ApiSeries,
+    /// The requests for which a pool has had no room.
+    pub refusals: refusals::Refusals,
     jobs: tokio::sync::watch::Sender<(Vec<JobStatus>, Vec<String>)>,
     backups: BackupSeries,
     recent: Recent,
@@ -119,6 +122,7 @@ impl Metrics {
             datacenters: DatacenterSeries::new(&mut registry),
             spans: registry.add("spans", "Spans of traced requests that were exported or dropped"),
             apis: ApiSeries::new(&mut registry),
+            refusals: refusals::Refusals::new(&mut registry),
             backups: BackupSeries::new(&mut registry),
             batch_events: registry.add_with(
                 "batch_events",

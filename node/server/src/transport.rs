@@ -281,6 +281,11 @@ impl Transport {
         }
     }
 
+    /// Has refused certificates noted in the audit log, and clients without room in the status.
+    pub fn report_to(&self, audit: crate::audit::AuditLog, metrics: Arc<crate::metrics::Metrics>) {
+        self.shared().witnesses.get_or_init(|| (audit, metrics));
+    }
+
     /// Sets the limits for connections that are accepted from here on.
     pub fn set_accept_limits(&self, limits: AcceptLimits) {
         *self.shared().accept_limits.lock().unwrap_or_else(PoisonError::into_inner) = limits;

@@ -111,7 +111,9 @@ fn next_steps(node: NodeId, address: &Address, out: &Path) -> String {
         )
     };
     let quoit = command::client();
-    format!("{start}\nthen look at the plan with `{quoit} plan`, and start it with `{quoit} apply`")
+    format!(
+        "add the sections [http], [s3] and [backup] of a member to its configuration\n{start}\nthen look at the plan with `{quoit} plan`, and start it with `{quoit} apply`"
+    )
 }
 
 /// Addresses of members that stay.
@@ -172,7 +174,7 @@ mod tests {
             |address: &str| next_steps(NodeId(4), &address.parse().unwrap(), Path::new("my n4"));
         let here = steps("127.0.0.1:7104");
         assert!(
-            here.starts_with("start n4 with `quoit serve --config 'my n4/quoit.toml'`\n"),
+            here.contains("\nstart n4 with `quoit serve --config 'my n4/quoit.toml'`\n"),
             "{here}"
         );
         let elsewhere = steps("10.0.0.4:7104");

@@ -2,16 +2,22 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use quoit_gateway::{GatewaySettings, HttpTlsSettings};
+use quoit_gateway::{GatewaySettings, HttpTlsSettings, TrustedProxies};
 use quoit_ring::Address;
 
 use super::document::Section;
 use crate::descriptors::Descriptors;
 
-/// Default maximum number of open HTTP connections.
-const HTTP_CONNECTIONS_MAX: usize = 1_024;
-/// Default maximum number of concurrent data requests by HTTP.
+/// Default maximum number of open HTTP connections in a node without a limit on memory.
+const CONNECTIONS_MAX: usize = 4_096;
+/// With a limit, the default is one connection for each this many bytes, within these bounds.
+const MEMORY_PER_CONNECTION: u64 = 512 << 10;
+const CONNECTIONS_BOUNDS: (u64, u64) = (1_024, 16_384);
+/// Default of `idle_seconds`. Balancers keep an idle connection for 60 s, and must be the ones that close it.
+const IDLE_SECONDS: u64 = 75;
+/// Default maximum number of operations that the endpoints have in progress.
 const IN_FLIGHT_MAX: usize = 256;
 
 /// `[http]`
@@ -39,8 +45,14 @@ pub struct HttpSettings {
     pub connections_max: usize,
     /// `connections_per_source_max`: maximum number of open connections from one address.
     pub connections_per_source_max: usize,
-    /// `in_flight_max`: maximum number of concurrent data requests.
+    /// `in_flight_max`: maximum number of operations that the endpoints have in progress.
     pub in_flight_max: usize,
+    /// `idle_seconds`: how long a connection may wait for a request.
+    pub idle_seconds: u64,
+    /// `trusted_proxies`: the proxies that may name the address of a client.
+    pub trusted_proxies: TrustedProxies,
+    /// `plain_from_proxies`: whether these proxies end TLS, and get data by plain HTTP. Clients then always need credentials.
+    pub plain_from_proxies: bool,
     /// `threads`: number of threads that serve HTTP and the endpoints for DynamoDB and S3. 0: half of the cores.
     pub threads: usize,
 }
@@ -62,7 +74,11 @@ impl HttpSettings {
     }
 
     /// The settings of the gateway behind the API.
-    pub(super) fn gateway(&self, s3_listen: Option<SocketAddr>) -> GatewaySettings {
+    pub(super) fn gateway(
+        &self,
+        s3_listen: Option<SocketAddr>,
+        memory_bytes: Option<u64>,
+    ) -> GatewaySettings {
         GatewaySettings {
             listen: self.listen,
             s3_listen,
@@ -72,6 +88,10 @@ impl HttpSettings {
             connections_max: self.connections_max.min(Descriptors::of_process().connections()),
             connections_per_source_max: self.connections_per_source_max,
             in_flight_max: self.in_flight_max,
+            memory_bytes,
+            idle: Duration::from_secs(self.idle_seconds),
+            trusted_proxies: self.trusted_proxies.clone(),
+            plain_from_proxies: self.plain_from_proxies,
             threads: if self.threads == 0 { fitting_threads() } else { self.threads },
             // For the page alone, the gateway connects when the page is first opened.
             connects_at_once: self.data,
@@ -80,9 +100,10 @@ impl HttpSettings {
 
     /// Whether data may be served to other hosts: by HTTPS, and only to clients that authenticate.
     pub fn is_guarded(&self) -> bool {
-        self.tls.as_ref().is_some_and(|tls| {
-            tls.client_authority.is_some() || self.token_file.is_some() || self.require_token
-        })
+        self.plain_from_proxies
+            || self.tls.as_ref().is_some_and(|tls| {
+                tls.client_authority.is_some() || self.token_file.is_some() || self.require_token
+            })
     }
 }
 
@@ -90,6 +111,7 @@ pub(super) fn read(
     section: &mut Section<'_>,
     directory: &Path,
     default: SocketAddr,
+    memory_bytes: Option<u64>,
 ) -> HttpSettings {
     let written = section.address("listen").unwrap_or_else(|| default.into());
     let (listen, host) = match written.if_named() {
@@ -122,7 +144,11 @@ pub(super) fn read(
         }
         _ => None,
     };
-    let default = HTTP_CONNECTIONS_MAX;
+    let (least, most) = CONNECTIONS_BOUNDS;
+    let fitting = memory_bytes
+        .map_or(CONNECTIONS_MAX, |it| (it / MEMORY_PER_CONNECTION).clamp(least, most) as usize);
+    let connections_max = section.number("connections_max", 8..=100_000, fitting);
+    let (trusted_proxies, plain_from_proxies) = read_proxies(section);
     let settings = HttpSettings {
         listen,
         host,
@@ -131,11 +157,14 @@ pub(super) fn read(
         tls,
         token_file,
         require_token: section.switch("require_token", false),
-        connections_max: section.number("connections_max", 8..=100_000, default),
+        connections_max,
+        trusted_proxies,
+        plain_from_proxies,
+        idle_seconds: section.number("idle_seconds", 1..=86_400, IDLE_SECONDS),
         connections_per_source_max: section.number(
             "connections_per_source_max",
             1..=100_000,
-            default,
+            connections_max,
         ),
         in_flight_max: section.number("in_flight_max", 1..=4_096, IN_FLIGHT_MAX),
         threads: section.number("threads", 0..=256, 0),
@@ -150,11 +179,25 @@ pub(super) fn read(
             format!(
                 "{written} is reached from other hosts, and with {served} = true whoever reaches it \
                  {what}: set http.certificate and http.key, and http.require_token, \
-                 http.client_authority or http.token_file, or listen on 127.0.0.1"
+                 http.client_authority or http.token_file, or listen on 127.0.0.1; behind a proxy that ends TLS, set http.plain_from_proxies"
             ),
         );
     }
     settings
+}
+
+fn read_proxies(section: &mut Section<'_>) -> (TrustedProxies, bool) {
+    let texts = section.texts("trusted_proxies", "[\"192.0.2.0/24\"]").unwrap_or_default();
+    let proxies =
+        TrustedProxies::parse(&texts).map_err(|error| section.wrong("trusted_proxies", error));
+    let is_plain = section.switch("plain_from_proxies", false);
+    if is_plain && texts.is_empty() {
+        section.wrong(
+            "plain_from_proxies",
+            "needs the addresses of the proxies in http.trusted_proxies",
+        );
+    }
+    (proxies.unwrap_or_default(), is_plain)
 }
 
 /// Half of the cores that the process may use. The others are for the event loop and the storage threads.

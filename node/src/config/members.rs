@@ -187,7 +187,7 @@ fn read_contacts(section: &mut Section<'_>) -> Vec<Address> {
         if section.has(key) {
             section.wrong(
                 key,
-                "is only for the initial members of a new cluster: remove it, or remove contacts",
+                "is only for the initial members of a new cluster: remove it, or remove contacts; `quoit init` has options for nodes with names",
             );
         }
     }

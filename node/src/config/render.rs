@@ -64,6 +64,13 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "connections_max = {}", http.connections_max)?;
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
+    writeln!(text, "idle_seconds = {}", http.idle_seconds)?;
+    writeln!(
+        text,
+        "trusted_proxies = {:?}",
+        Vec::from_iter(http.trusted_proxies.0.iter().map(ToString::to_string))
+    )?;
+    writeln!(text, "plain_from_proxies = {}", http.plain_from_proxies)?;
     writeln!(text, "threads = {}", http.threads)?;
 
     writeln!(text, "\n[s3]")?;

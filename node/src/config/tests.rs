@@ -342,7 +342,8 @@ fn data_for_other_hosts_needs_https_and_authentication() {
         "[http]\nlisten = \"192.0.2.1:80\"\ndata = true\ntoken_file = \"tokens\"",
         "line 30: http.listen: 192.0.2.1:80 is reached from other hosts, and with http.data = true \
          whoever reaches it has the data: set http.certificate and http.key, and \
-         http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1",
+         http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1; \
+         behind a proxy that ends TLS, set http.plain_from_proxies",
     );
     for who in ["token_file = 'c'", "client_authority = 'c'", "require_token = true"] {
         let http = format!("[http]\nlisten = \"0.0.0.0:80\"\ndata = true\n{guarded}{who}\n");

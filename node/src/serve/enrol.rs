@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quoit_core::enrolment::{EmptyNode, Enrolled, GENESIS_FILE, Reaction, Resumption, resume};
 use quoit_gateway::client_builder;
-use quoit_ring::{Applicant, ClusterRecord, NodeId, NodeName};
+use quoit_ring::{Applicant, ClusterRecord, NodeId, NodeName, ShardCount};
 use quoit_server::clock::Clock;
 use quoit_server::file_rules::FileRules;
 use quoit_server::transport::{Question, WaitingRoom};
@@ -19,6 +19,7 @@ use super::ServeError;
 use super::data::{empty_directories, has_record, stored_record};
 use super::join::Candidate;
 use super::lobby::Notices;
+use super::parts::first_shards;
 use super::place::Place;
 use crate::config::Config;
 use crate::credentials::{CHECK_INTERVAL, read_credentials};
@@ -123,7 +124,7 @@ async fn enrol(
             }
         };
         let enrolled = tokio::select! {
-            founded = answer(&mut room, &node, &file) => Some(founded),
+            founded = answer(&mut room, &node, &file, first_shards(config)) => Some(founded),
             claimed = candidate.claim(&node) => Some(claimed.map_err(ServeError::from)),
             () = renewed => None,
         };
@@ -139,6 +140,7 @@ async fn answer(
     room: &mut WaitingRoom,
     node: &RefCell<EmptyNode>,
     file: &SmallFile,
+    shards: ShardCount,
 ) -> Result<Enrolled, ServeError> {
     loop {
         let Question { request, answer } = room.next().await;
@@ -149,7 +151,7 @@ async fn answer(
             node.on_stored(ClusterRecord::clone(genesis));
         }
         // An error means that the command has given up. It may be repeated.
-        let _ = answer.send(node.vacancy());
+        let _ = answer.send(node.vacancy(shards));
         if let Reaction::Start(enrolled) = reaction {
             return Ok(enrolled);
         }

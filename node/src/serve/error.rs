@@ -75,7 +75,7 @@ pub enum ServeError {
     /// A certificate or key file cannot be read.
     #[error(transparent)]
     CredentialFile(#[from] CredentialFileError),
-    /// The cluster secret cannot be used.
+    /// The token secret cannot be used.
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// The file with the offset of a test clock cannot be used.

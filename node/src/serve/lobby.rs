@@ -73,7 +73,7 @@ pub(super) async fn prepare(
         (config, joined) = (config.with_id(node), record);
     }
     if let Some(http) = http {
-        http.stop().await;
+        http.stop(quoit_gateway::Stop::Quick).await;
     }
     Ok(Prepared { config, place, joined })
 }

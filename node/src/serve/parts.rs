@@ -73,7 +73,7 @@ pub(super) fn bind_transport(
 }
 
 /// The number of shards that a new cluster gets.
-fn first_shards(config: &Config) -> ShardCount {
+pub(super) fn first_shards(config: &Config) -> ShardCount {
     let is_server = cores() >= SERVER_CORES_MIN && !config.is_local();
     let fitting = ShardCount::at_most(if is_server { cores() / CORES_PER_SHARD } else { 1 });
     // Each disk needs a shard.
@@ -91,6 +91,7 @@ pub(super) fn core_config(
     CoreConfig {
         names: config.cluster.names.clone(),
         first_shards: first_shards(config),
+        first_version: quoit_core::handshake::PEER_VERSION,
         boot_count: identity.boot_count,
         incarnation: identity.incarnation,
         limits: config.limits.data,

@@ -96,7 +96,8 @@ impl<'a> Start<'a> {
             rules,
             tls,
             authentication.borrow().tokens(),
-        );
+        )
+        .serving(config.s3.listen.is_some(), config.makes_backups());
         let start = Self {
             config,
             place,
@@ -172,6 +173,7 @@ impl<'a> Start<'a> {
             shards::ports_of_members(config, stores[0].recovered.record.record.as_ref(), place);
         let ports = first.open_further(config, (place.listen, count), tls, &reserved)?;
         let transports: Vec<_> = ports.iter().map(|port| port.transport.clone()).collect();
+        transports.iter().for_each(|it| it.report_to(self.host.audit.clone(), metrics.clone()));
         let tables = stores.iter().map(|store| Arc::downgrade(&store.tables)).collect();
         let start = |store| Worker::start(config, &identity, store, (clock, metrics));
         let workers: io::Result<Vec<Worker>> = stores.into_iter().map(start).collect();

@@ -31,7 +31,7 @@ pub(super) enum Order {
     Run,
     /// Read the configuration and certificates again (SIGHUP).
     Reload,
-    /// Stop cleanly (SIGTERM).
+    /// Stop cleanly, without waiting for transfers (SIGINT).
     Terminate,
     /// End at once (SIGKILL).
     Kill,
@@ -129,7 +129,7 @@ async fn run(
                 match order {
                     Order::Run => {}
                     Order::Reload => signal(&child, Signal::HUP),
-                    Order::Terminate => signal(&child, Signal::TERM),
+                    Order::Terminate => signal(&child, Signal::INT),
                     Order::Kill => child.start_kill()?,
                 }
             }

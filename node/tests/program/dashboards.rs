@@ -139,6 +139,7 @@ fn the_path_of_a_directory_stays_one_label() {
 /// The metrics of a node with this status.
 fn text() -> String {
     let metrics = Metrics::new();
+    metrics.refusals.count("connections", "shop");
     metrics.set_datacenters(
         &traffic([(1, 2), (3, 4)]),
         &record(&["near", "far", "far"]),

@@ -1,9 +1,10 @@
 //! Data and cluster status by HTTP, from a cluster of real nodes.
 
 mod authentication;
+mod balancers;
 mod batches;
 mod browser;
-mod client;
+pub(crate) mod client;
 mod conditions;
 mod datacenters;
 mod dynamodb;
@@ -15,6 +16,7 @@ mod page;
 mod schemas;
 mod spans;
 mod tables;
+mod tenants;
 mod transactions;
 mod watch;
 

@@ -48,6 +48,31 @@ fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run stories"]
+fn an_invited_node_with_the_sections_of_a_member_replaces_a_lost_one() {
+    let up = cluster().start();
+    up.run(&["tables", "create", "carts"]);
+    up.run(&["put", "carts", "alice", "apples", "--level", "all"]);
+    up.kill("n3");
+    up.wait_for_states(&["serving", "serving", "down"]);
+    invite(&up);
+    up.edit_config("n4", |text| {
+        format!("{text}\n[http]\ndata = true\n[s3]\nlisten = \"{}\"\n", up.s3_address(3))
+    });
+    let _node = up.serve("n4");
+    until("the join is staged", || wanted(up.run(&["plan"]), |plan| plan.contains("n4")));
+    up.run(&["replace", "n3", "n4"]);
+    up.run(&["plan"]);
+    up.run(&["apply", "--wait"]);
+    until("all is well", || wanted(up.run(&["status"]), |it| it.contains("no problems")));
+    until("n4 serves", || {
+        wanted(http_get(up.http_address(3), "/v1/tables/carts/keys/alice?r=all")?, |it| {
+            it.body == "apples"
+        })
+    });
+}
+
+#[test]
 fn up_changes_the_number_of_nodes() {
     let launcher = cluster();
     let directory = &launcher.directory;

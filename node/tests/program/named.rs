@@ -1,5 +1,7 @@
 //! The life of a cluster whose nodes have names, one secret and contacts, and no files of their own.
 
+mod recipes;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
@@ -23,6 +25,9 @@ struct Hosts {
     ports: Arc<Mutex<Ports>>,
     running: BTreeMap<usize, Process>,
     directory: tempfile::TempDir,
+    /// Variables for all later commands and nodes.
+    variables: BTreeMap<&'static str, String>,
+    has_issuer: bool,
 }
 
 impl Hosts {
@@ -30,7 +35,14 @@ impl Hosts {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let runtime = Runtime::new().expect("a runtime");
         let ports = Arc::new(Mutex::new(Ports::claim()));
-        let hosts = Self { runtime, ports, running: BTreeMap::new(), directory };
+        let hosts = Self {
+            runtime,
+            ports,
+            running: BTreeMap::new(),
+            directory,
+            variables: BTreeMap::new(),
+            has_issuer: true,
+        };
         hosts.run("ca secret secret");
         hosts.run("ca secret backup-key");
         hosts.run("ca issue --node-name q-2 --out issued");
@@ -57,6 +69,7 @@ impl Hosts {
         command.current_dir(self.directory.path()).args(line.split(' '));
         command.env("QUOIT_SECRET_FILE", "secret").env("QUOIT_CONTACT", &contacts);
         command.env("QUOIT_CLUSTER_CONTACTS", contacts).stdin(Stdio::null());
+        command.envs(&self.variables);
         command
     }
 
@@ -67,12 +80,13 @@ impl Hosts {
         command.env("QUOIT_HTTP_DATA", "true").env("QUOIT_STORAGE_SEGMENT_MIB", "4");
         command.envs((at == 0).then_some(("QUOIT_BACKUP_KEY_FILE", "backup-key")));
         match at {
-            2 => command
+            2 if self.has_issuer => command
                 .env("QUOIT_TLS_AUTHORITY", "issued/authority.pem")
                 .env("QUOIT_TLS_CERTIFICATE", "issued/node.pem")
                 .env("QUOIT_TLS_KEY", "issued/node.key"),
             _ => command.env("QUOIT_TLS_SECRET_FILE", "secret"),
         };
+        command.envs(&self.variables);
         command
     }
 

@@ -168,7 +168,10 @@ fn a_restore_brings_all_images_back(up: &Up) {
         ["beside@monday", "beside/beside.twin", "beside", "twin"].map(|name| byte_of(up, name)),
         [3, 5, 4, 5]
     );
-    up.fails(&[&restore[..], &["--into", "twin"]].concat(), 2, "twin exists already");
+    // A clone cannot keep a table from its own name.
+    up.run(&[&restore[..], &["--into", "twin"]].concat());
+    assert_eq!(["twin", "disk/twin"].map(|name| byte_of(up, name)), [4, 5]);
+    up.run(&["tables", "drop", "twin", "--yes"]);
     assert_eq!(up.json(&["tables"])["tables"][2]["quota"]["max_rate"], 100_000);
     up.run(&["tables", "drop", "beside", "--yes"]);
     up.run(&restore);

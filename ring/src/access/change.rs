@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Access, AccessError, Grant, Hex, Role, TOKEN_ID_BYTES};
+use super::{Access, AccessError, Grant, Hex, Role, TENANTS_SINCE, TOKEN_ID_BYTES};
 use crate::{ClusterRecord, Epoch, WallTime};
 
 /// How long a revocation outlives its certificate, in milliseconds. Each node judges a certificate by its own clock,
-/// which may be behind.
+/// which may be behind. An expired token stays as long, so that the audit log can name it.
 pub(super) const KEPT_AFTER_EXPIRY_MS: u64 = 7 * 86_400_000;
 
 /// Maximum number of entries that the description of a change names.
@@ -37,6 +37,18 @@ pub enum AccessChange {
     DeleteTokens(BTreeSet<[u8; 32]>),
     /// Remove the revocations with these serial numbers.
     ForgetRevoked(BTreeSet<Vec<u8>>),
+}
+
+impl AccessChange {
+    /// Whether only nodes from [`TENANTS_SINCE`] on can follow the change.
+    pub fn is_for_tenants(&self) -> bool {
+        match self {
+            Self::SetDefault(role) => *role == Some(Role::Monitor),
+            Self::Grant { grant, .. } => grant.is_for_tenants(),
+            Self::Add(rules) => rules.is_for_tenants(),
+            Self::Forget(_) | Self::DeleteTokens(_) | Self::ForgetRevoked(_) => false,
+        }
+    }
 }
 
 /// One line for the audit log.
@@ -80,7 +92,7 @@ impl ClusterRecord {
         self.extension.as_ref().map_or(Access::NONE, |extension| &extension.access)
     }
 
-    /// The next version, with a change of the access rules. `now` decides which revocations have become superfluous.
+    /// The next version, with a change of the access rules. `now` decides which revocations and tokens have become superfluous.
     ///
     /// A change that has no effect gives a new version too. This record may be outdated, and only a decided version
     /// proves that the change holds.
@@ -90,7 +102,11 @@ impl ClusterRecord {
         access.apply(change)?;
         let is_needed = |expires: WallTime| now.0 < expires.0.saturating_add(KEPT_AFTER_EXPIRY_MS);
         access.revoked.retain(|revocation| revocation.expires.is_none_or(is_needed));
+        access.tokens.retain(|token| token.expires.is_none_or(is_needed));
         access.check()?;
+        if access.is_for_tenants() {
+            next.require_version(TENANTS_SINCE);
+        }
         Ok(next)
     }
 }

@@ -32,7 +32,13 @@ fn revoke(serials: std::ops::Range<u32>, expires: Option<WallTime>) -> AccessCha
 }
 
 fn add_token(number: u8) -> AccessChange {
-    let token = AccessToken { name: "shop".into(), hash: [number; 32], salt: None, grants: None };
+    let token = AccessToken {
+        name: "shop".into(),
+        hash: [number; 32],
+        salt: None,
+        grants: None,
+        expires: None,
+    };
     AccessChange::Add(Access { tokens: vec![token], ..Access::default() })
 }
 
@@ -92,7 +98,7 @@ fn any_change() -> impl Strategy<Value = AccessChange> {
         ("[ab]", role(), 0..3_usize, any::<bool>()).prop_map(|(name, role, tables, adds)| grant(
             &name,
             role,
-            &["t", "u"][..tables],
+            &["t", "u"][..if role == Role::Monitor { 0 } else { tables }],
             adds
         )),
         "[ab]".prop_map(AccessChange::Forget),

@@ -54,10 +54,12 @@ impl Serialize for ClusterRecord {
 
 impl Serialize for Extension {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { access, backups, names, holds, shards } = self;
-        let has_shards = !shards.is_empty();
+        let Self { access, backups, names, holds, shards, version, quotas } = self;
+        let has_version = *version > 0;
+        let has_shards = !shards.is_empty() || has_version;
         let has_holds = !holds.is_empty() || has_shards;
-        let count = 3 + usize::from(has_holds) + usize::from(has_shards);
+        let count =
+            3 + usize::from(has_holds) + usize::from(has_shards) + 2 * usize::from(has_version);
         let mut fields = serializer.serialize_struct("Extension", count)?;
         fields.serialize_field("access", access)?;
         fields.serialize_field("backups", backups)?;
@@ -67,6 +69,10 @@ impl Serialize for Extension {
         }
         if has_shards {
             fields.serialize_field("shards", shards)?;
+        }
+        if has_version {
+            fields.serialize_field("version", version)?;
+            fields.serialize_field("quotas", quotas)?;
         }
         fields.end()
     }

@@ -102,6 +102,9 @@ pub enum SchemaError {
 }
 
 impl TableSchema {
+    /// How much of a long name [`TableSchema::table_name`] keeps.
+    pub(crate) const BEGINNING_BYTES: usize = NAME_BYTES_MAX - HASH_DIGITS - 1;
+
     /// Maximum size of a schema.
     pub const BYTES_MAX: usize = 64 << 10;
     /// Maximum size of all schemas of a cluster together. Each version of the cluster record is sent whole.
@@ -132,7 +135,7 @@ impl TableSchema {
         }
         let mut hasher = SipHasher13::new();
         hasher.write(full_name.as_bytes());
-        let beginning: String = full_name.chars().take(NAME_BYTES_MAX - HASH_DIGITS - 1).collect();
+        let beginning: String = full_name.chars().take(Self::BEGINNING_BYTES).collect();
         format!("{beginning}-{:0HASH_DIGITS$x}", hasher.finish())
     }
 

@@ -99,10 +99,10 @@ pub(super) fn draw(seed: u64) -> Schedule {
         network: draw_network(false, &mut random),
         tables: Vec::new(),
         clients: 3 + narrow(random.below(4)),
-        rarities: if random.below(3) == 0 {
-            draw_rarities(&mut random)
-        } else {
-            Rarities::default()
+        rarities: Rarities {
+            // Upgraded and new clusters alternate.
+            first_version: if seed % 64 < 32 { 0 } else { quoit_core::handshake::PEER_VERSION },
+            ..if random.below(3) == 0 { draw_rarities(&mut random) } else { Rarities::default() }
         },
         operations: Vec::new(),
         faults: Vec::new(),

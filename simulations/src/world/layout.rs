@@ -128,6 +128,7 @@ fn vnodes(schedule: &Schedule) -> VnodeCount {
 /// Sets the limits of the schedule in the configuration of a node.
 pub(super) fn configure(config: &mut CoreConfig, schedule: &Schedule) {
     let rarities = &schedule.rarities;
+    config.first_version = rarities.first_version;
     config.operations_max = rarities.operations_max as usize;
     config.unacknowledged_writes_max = config.operations_max;
     config.storage_requests_max = rarities.storage_requests_max as usize;

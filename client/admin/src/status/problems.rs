@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use quoit_client::CERTIFICATE_REFUSED;
+use quoit_protocol::status::PLAN_WAITS;
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, Placement, VnodeIndex};
 
 use super::ClusterView;
@@ -121,10 +122,14 @@ impl ClusterView {
         problems.extend(self.waiting_moves());
         problems.extend(self.high_lags(&outage));
         problems.extend(self.differing_rules());
+        problems.extend(self.missing_services());
         problems.extend(self.backup_problems());
         problems.extend(self.stuck_hints());
         problems.extend(crate::quotas::full_tables(&self.record));
         problems.extend(self.placement_problems());
+        // Other problems say to wait for the plan, which never ends without the operator's decision.
+        problems
+            .sort_by_key(|it| !(it.what.contains(PLAN_WAITS) && it.what.contains("accept-loss")));
         problems
     }
 

@@ -70,7 +70,13 @@ mod tests {
 
     #[test]
     fn a_token_that_only_one_member_has_is_not_spread() {
-        let token = AccessToken { name: "shop".into(), hash: [1; 32], salt: None, grants: None };
+        let token = AccessToken {
+            name: "shop".into(),
+            hash: [1; 32],
+            salt: None,
+            grants: None,
+            expires: None,
+        };
         let with = (NodeId(1), Access { tokens: vec![token], ..Access::default() });
         assert_eq!(united(&[with.clone(), with.clone()]).unwrap().tokens.len(), 1);
         assert!(united(&[with, (NodeId(2), Access::default())]).is_err());

@@ -1,10 +1,12 @@
 //! Shows access rules, as tables or as JSON.
 
 use quoit_admin::{list_text, nodes_json};
+use quoit_ring::WallTime;
 use quoit_ring::access::{Access, AccessToken, Grant, Hex, Revocation, Role};
 use serde_json::{Value, json};
 
 use super::members::Rules;
+use crate::clock::{now_ms, utc_text};
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::render::Grid;
@@ -29,6 +31,30 @@ pub(super) fn show(rules: &Rules, output: Output) -> Result<(), CommandError> {
         section(["TOKEN", "CLIENT", "OWN ROLES"], tokens),
         section(["REVOKED SERIAL", "ISSUER"], revoked),
     ))
+}
+
+/// Shows the tokens with the roles that they have: a grant to their client replaces their own.
+pub(super) fn show_tokens(rules: &Rules, output: Output) -> Result<(), CommandError> {
+    let with_roles = |it: &AccessToken| AccessToken {
+        grants: rules.access.clients.get(&it.name).or(it.grants.as_ref()).cloned(),
+        ..it.clone()
+    };
+    let tokens = Vec::from_iter(rules.access.tokens.iter().map(with_roles));
+    if output.is_json() {
+        return output.json(&json!({ "tokens": Value::from_iter(tokens.iter().map(token_json)) }));
+    }
+    if tokens.is_empty() {
+        note("the cluster record has no tokens");
+    }
+    let end = |it: &AccessToken| match it.expires {
+        None => "never".to_owned(),
+        Some(_) if it.has_expired(WallTime(now_ms())) => "expired".to_owned(),
+        Some(time) => utc_text(time.0),
+    };
+    let rows = tokens.iter().map(|it| {
+        [it.id().to_string(), it.name.clone(), roles_text(it.grants.as_deref()), end(it)]
+    });
+    output.text(section(["TOKEN", "CLIENT", "ROLES", "EXPIRES"], rows).trim_start())
 }
 
 /// A table after an empty line; nothing if there are no rows.
@@ -66,7 +92,7 @@ pub(super) fn json(rules: &Rules) -> Value {
 
 pub(super) fn token_json(token: &AccessToken) -> Value {
     let roles = token.grants.as_deref().map(roles_json);
-    json!({ "id": token.id().to_string(), "name": token.name, "roles": roles })
+    json!({ "id": token.id().to_string(), "name": token.name, "roles": roles, "expires_ms": token.expires })
 }
 
 fn revocation_json(Revocation { issuer, serial, expires }: &Revocation) -> Value {

@@ -6,18 +6,20 @@ use clap::{Args, Subcommand};
 use quoit_admin::{count_of, list_text};
 use quoit_client::Client;
 use quoit_protocol::access::{AccessAction, FileQuestion};
-use quoit_ring::NodeId;
 use quoit_ring::access::{AccessChange, AccessToken, Grant, Role};
+use quoit_ring::{NodeId, WallTime};
 
 use super::members::{Rules, ask_each, files_of};
 use super::{absent, list, note_missing_tables, parse_granted};
+use crate::clock::now_ms;
 use crate::command;
+use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 
-/// Create and delete access tokens for HTTP, on all nodes.
+/// Create, list and delete access tokens for HTTP, on all nodes.
 ///
-/// From the first token on, requests for data and the web page need one. `quoit access list` shows the tokens.
+/// From the first token on, requests for data and the web page need one.
 #[derive(Debug, Args)]
 pub struct TokenArguments {
     #[command(subcommand)]
@@ -30,13 +32,19 @@ enum Action {
     Create {
         /// The client for which the token stands. A client may have several tokens.
         name: String,
-        /// The token's role: read-only, read-write or admin [default: the default role].
+        /// The token's role: monitor, read-only, read-write or admin [default: the default role].
         #[arg(long, value_parser = parse_granted)]
         role: Option<Role>,
-        /// Limit the role to this table (may be repeated).
+        /// Limit the role to this table, or to all with a beginning such as 'shop-*' (may be repeated).
         #[arg(value_parser = crate::tables::parse_stored_name, long, value_name = "NAME", requires = "role")]
         table: Vec<String>,
+        /// Refuse the token after this time, such as 12h or 90d [default: never].
+        #[arg(long, value_name = "TIME")]
+        expires: Option<TimeToLive>,
     },
+    /// Show the id, the client, the roles and the end of each token.
+    #[command(alias = "ls")]
+    List,
     /// Delete the tokens of a client.
     Delete {
         /// The client.
@@ -54,10 +62,12 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let present = Rules::ask(client, &[]).await?;
     match &arguments.action {
-        Action::Create { name, role, table } => {
+        Action::List => list::show_tokens(&present, output),
+        Action::Create { name, role, table, expires } => {
             note_missing_tables(client, table);
             let grant = role.map(|role| Grant { role, tables: table.clone() });
-            create(client, &present, name, grant, output).await
+            let expires = expires.map(|time| WallTime(now_ms().saturating_add(time.as_millis())));
+            create(client, &present, name, grant, expires, output).await
         }
         Action::Delete { name, id } => {
             delete(client, &present, name, id.as_deref(), output.of_change()).await
@@ -70,6 +80,7 @@ async fn create(
     present: &Rules,
     name: &str,
     grant: Option<Grant>,
+    expires: Option<WallTime>,
     output: Output,
 ) -> Result<(), CommandError> {
     // A token that was asked to be read-only must not get the greater role of its name.
@@ -92,6 +103,7 @@ async fn create(
         return Err(CommandError::NotDone(format!("{} has answered without a token", drawn.node)));
     };
     token.grants = grant.map(|grant| vec![grant]);
+    token.expires = expires;
     let token = token.clone();
     let changed = present.change(client, AccessChange::Add(drawn.rules)).await?;
     // The token is valid even if a member is behind, so it is printed before that is reported.

@@ -12,13 +12,13 @@ use futures_util::future::{join_all, try_join_all};
 use quoit_admin::{ClusterView, count_of, list_text};
 use quoit_client::{Address, FoundingClient, NameResolver};
 use quoit_protocol::founding::{Decision, Finding, Found, Founder};
-use quoit_ring::{RingKey, VnodeCount, VnodeCountError};
+use quoit_ring::{RingKey, ShardCount, VnodeCount, VnodeCountError};
 use serde_json::json;
 
 use super::patience::Patience;
 use crate::arguments::ConnectionOptions;
 use crate::failure::CommandError;
-use crate::output::Output;
+use crate::output::{Output, note};
 
 /// The default number of owners of each virtual node.
 const REPLICATION: u8 = 3;
@@ -39,6 +39,9 @@ pub struct InitArguments {
     /// Q, the number of virtual nodes: a power of two [default: 1024].
     #[arg(long, value_name = "COUNT", value_parser = parse_vnodes)]
     vnodes: Option<VnodeCount>,
+    /// The number of shards of each node: a power of two [default: what fits the cores and disks of the smallest node].
+    #[arg(long, value_name = "COUNT", value_parser = parse_shards)]
+    shards: Option<ShardCount>,
     /// Do nothing if this file exists, and create it once the cluster does. For scripts that run at every start: they would
     /// otherwise create a second cluster after all nodes have lost their data.
     #[arg(long, value_name = "FILE")]
@@ -48,6 +51,11 @@ pub struct InitArguments {
 fn parse_vnodes(text: &str) -> Result<VnodeCount, String> {
     let count: u32 = text.parse().map_err(|error| format!("{error}"))?;
     VnodeCount::new(count).map_err(|error: VnodeCountError| error.to_string())
+}
+
+fn parse_shards(text: &str) -> Result<ShardCount, String> {
+    ShardCount::new(text.parse().map_err(|error| format!("{error}"))?)
+        .map_err(|error| error.to_string())
 }
 
 pub(super) type Findings = BTreeMap<SocketAddr, Finding>;
@@ -72,6 +80,7 @@ pub(crate) async fn init(
         nodes: arguments.nodes.into(),
         vnodes: arguments.vnodes.unwrap_or(VnodeCount::DEFAULT),
         replication,
+        shards: arguments.shards,
         ring_key: RingKey(random.hash_one(0), random.hash_one(1)),
     };
     let mut patience = Patience::new(options);
@@ -128,12 +137,14 @@ async fn found(
     let mut has_started = false;
     loop {
         let (mut findings, unresolved) = survey(client, contacts).await?;
+        let mut shards = None;
         let mut decision = founder.decide(&findings);
         // A name without an address may stand for members of an existing cluster.
         if let Some(reason) = unresolved.filter(|_| decision != Decision::Exists) {
             decision = Decision::Wait(reason);
         }
         while let Decision::Offer(address, genesis) = decision {
+            shards = Some(genesis.shard_count());
             let finding = match client.ask(address, Found::Offer(genesis)).await? {
                 Finding::Empty(vacancy) if vacancy.genesis.is_none() => Finding::Silent(format!(
                     "{} is joining a cluster that exists",
@@ -153,6 +164,11 @@ async fn found(
                 // One node is enough: the others find it at their contacts. The next survey shows whether one has started.
                 join_all(findings.keys().map(|it| client.ask(*it, Found::Start(ring_key)))).await;
                 has_started = true;
+                if let Some(count) = shards.filter(|it| Some(*it) < founder.shards) {
+                    note(&format!(
+                        "the number of shards is {count}: more would leave each too few virtual nodes"
+                    ));
+                }
                 patience.on_change();
                 patience.wait("the nodes are starting").await?;
             }

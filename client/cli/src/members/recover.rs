@@ -22,6 +22,7 @@ use serde_json::json;
 use super::answers::Answers;
 use crate::command;
 use crate::failure::{CommandError, one_line};
+use crate::members::MemberName;
 use crate::output::{Output, confirm, note};
 
 /// The word that the user types to confirm the recovery.
@@ -35,7 +36,7 @@ const CONFIRMATION: &str = "recover";
 pub struct RecoverArguments {
     /// The lost members, such as n2,n3.
     #[arg(long, value_name = "NODES", required = true, value_delimiter = ',')]
-    lost: Vec<NodeId>,
+    lost: Vec<MemberName>,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -46,7 +47,7 @@ pub(crate) async fn recover(
     arguments: &RecoverArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let lost = &arguments.lost;
+    let lost = &MemberName::ids(&arguments.lost, client).await?;
     let (answers, (view, _)) =
         join(Answers::ask_all(client), ClusterView::ask(client, STATUS_PATIENCE)).await;
     let Some(record) = latest_record(&answers.members).cloned() else {

@@ -11,6 +11,7 @@ use quoit_ring::{ClusterRecord, Member, NodeId, Zone};
 use super::answers::{Answers, Present};
 use crate::command;
 use crate::failure::CommandError;
+use crate::members::MemberName;
 use crate::output::{Output, note};
 
 /// Check that a new node is waiting to join, or change its capacity or zone first.
@@ -20,7 +21,7 @@ use crate::output::{Output, note};
 #[derive(Debug, Args)]
 pub struct JoinArguments {
     /// The new node.
-    node: NodeId,
+    node: MemberName,
     #[command(flatten)]
     place: Place,
 }
@@ -32,7 +33,7 @@ pub struct JoinArguments {
 pub struct LeaveArguments {
     /// The members.
     #[arg(value_name = "NODE", required = true)]
-    nodes: Vec<NodeId>,
+    nodes: Vec<MemberName>,
 }
 
 /// Let a new node take the place of a member.
@@ -42,9 +43,9 @@ pub struct LeaveArguments {
 #[derive(Debug, Args)]
 pub struct ReplaceArguments {
     /// The member.
-    node: NodeId,
+    node: MemberName,
     /// The new node, which must run already.
-    by: NodeId,
+    by: MemberName,
 }
 
 /// Change the capacity or the zone of a member.
@@ -53,7 +54,7 @@ pub struct ReplaceArguments {
 #[derive(Debug, Args)]
 pub struct AlterArguments {
     /// The member.
-    node: NodeId,
+    node: MemberName,
     #[command(flatten)]
     place: Place,
 }
@@ -66,7 +67,7 @@ pub struct AlterArguments {
 pub struct RemoveArguments {
     /// The members.
     #[arg(value_name = "NODE", required = true)]
-    nodes: Vec<NodeId>,
+    nodes: Vec<MemberName>,
 }
 
 /// Discard the staged changes of members, and end the running plan.
@@ -98,8 +99,9 @@ pub(crate) async fn join(
     output: Output,
 ) -> Result<(), CommandError> {
     let present = Present::ask(client).await?;
-    check_joining(&present.record, arguments.node)?;
-    let change = altered(&present.record, arguments.node, &arguments.place)?;
+    let node = arguments.node.id(client).await?;
+    check_joining(&present.record, node)?;
+    let change = altered(&present.record, node, &arguments.place)?;
     stage(client, &present, vec![change], output).await
 }
 
@@ -109,7 +111,8 @@ pub(crate) async fn leave(
     output: Output,
 ) -> Result<(), CommandError> {
     let present = Present::ask(client).await?;
-    let changes = arguments.nodes.iter().copied().map(Staged::Leave).collect();
+    let changes =
+        MemberName::ids(&arguments.nodes, client).await?.into_iter().map(Staged::Leave).collect();
     stage(client, &present, changes, output).await
 }
 
@@ -118,7 +121,8 @@ pub(crate) async fn replace(
     arguments: &ReplaceArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let ReplaceArguments { node, by } = *arguments;
+    let node = arguments.node.id(client).await?;
+    let by = arguments.by.id(client).await?;
     let are_enough =
         |answers: &Answers| answers.have_newest() && answers.members.contains_key(&node);
     let answers = Answers::ask_until(client, are_enough).await;
@@ -139,7 +143,7 @@ pub(crate) async fn alter(
         return Err(CommandError::BadInput(text.to_owned()));
     }
     let present = Present::ask(client).await?;
-    let change = altered(&present.record, arguments.node, &arguments.place)?;
+    let change = altered(&present.record, arguments.node.id(client).await?, &arguments.place)?;
     stage(client, &present, vec![change], output).await
 }
 
@@ -149,7 +153,8 @@ pub(crate) async fn remove(
     output: Output,
 ) -> Result<(), CommandError> {
     let present = Present::ask(client).await?;
-    let changes = arguments.nodes.iter().copied().map(Staged::Remove).collect();
+    let changes =
+        MemberName::ids(&arguments.nodes, client).await?.into_iter().map(Staged::Remove).collect();
     stage(client, &present, changes, output).await
 }
 

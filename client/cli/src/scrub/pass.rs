@@ -7,11 +7,10 @@ use futures_util::future::join_all;
 use quoit_admin::list_text;
 use quoit_client::{Cause, Client};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::NodeId;
 
 use crate::command;
 use crate::failure::{CommandError, one_line};
-use crate::members::member_ids;
+use crate::members::{MemberName, member_ids};
 use crate::output::Output;
 use crate::status::AnswerTimeout;
 
@@ -26,7 +25,7 @@ const QUIET_MIN: Duration = Duration::from_secs(2);
 pub(super) struct RunArguments {
     /// Only this node, such as n2. The default is all members.
     #[arg(long)]
-    node: Option<NodeId>,
+    node: Option<MemberName>,
     /// Wait until all data is verified and repaired. Fails if damage remains.
     #[arg(long)]
     wait: bool,
@@ -39,7 +38,10 @@ pub(super) async fn run(
     arguments: &RunArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let nodes = arguments.node.map_or_else(|| member_ids(client), |node| vec![node]);
+    let nodes = match &arguments.node {
+        Some(node) => vec![node.id(client).await?],
+        None => member_ids(client),
+    };
     let answers = join_all(nodes.iter().map(|node| client.run_scrub(*node))).await;
     let (mut begun, mut failures) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.iter().zip(answers) {

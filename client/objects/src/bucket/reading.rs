@@ -18,8 +18,8 @@ use crate::format::Stored;
 use crate::table::RACES_MAX;
 use crate::{Error, Id};
 
-/// Number of chunks that are asked for ahead.
-const AHEAD: usize = 4;
+/// Maximum number of chunks that are asked for beside the next one.
+const AHEAD_MAX: usize = 3;
 
 /// Reads a range of an object's bytes, chunk by chunk.
 pub struct Reader {
@@ -34,6 +34,7 @@ pub struct Reader {
     /// What has not been asked for: attempts, each with a range of its bytes.
     left: VecDeque<(Id, Range<u64>)>,
     asked: VecDeque<Asked>,
+    ahead: usize,
     /// The monotonic clock at which the grace period is extended next.
     extension_at_ms: u64,
 }
@@ -70,6 +71,7 @@ impl Bucket {
             code: self.code_for(object.info.size),
             left: VecDeque::new(),
             asked: VecDeque::new(),
+            ahead: AHEAD_MAX,
             extension_at_ms: object.read_at_ms + self.directory.tuning.extension_ms(),
         };
         let runs = match &object.content {
@@ -122,6 +124,12 @@ impl Bucket {
 }
 
 impl Reader {
+    /// Limits the chunks that are asked for beside the next one, to save memory.
+    #[doc(hidden)]
+    pub fn set_ahead(&mut self, chunks: usize) {
+        self.ahead = chunks.min(AHEAD_MAX);
+    }
+
     /// Returns the next bytes, at most one chunk; `None` at the end. After an error it may be called again, and continues at the same
     /// position.
     ///
@@ -146,7 +154,7 @@ impl Reader {
     }
 
     fn ask_ahead(&mut self) {
-        while self.asked.len() < AHEAD
+        while self.asked.len() <= self.ahead
             && let Some((attempt, range)) = self.left.front_mut()
         {
             let (number, skipped) =

@@ -41,6 +41,7 @@ pub struct Upload {
     value: BytesMut,
     buffered: usize,
     in_flight: VecDeque<Writing>,
+    ahead: usize,
     /// The number of chunks that the worker knows of, and the monotonic clock when it was stored. `None` before that.
     announced: Option<(u32, u64)>,
     /// Whether anything may have been stored.
@@ -104,9 +105,16 @@ impl Upload {
             value: BytesMut::new(),
             buffered: 0,
             in_flight: VecDeque::new(),
+            ahead: IN_FLIGHT_MAX,
             announced: None,
             has_begun: false,
         }
+    }
+
+    /// Limits the chunks that are kept while the next one is filled, to save memory.
+    #[doc(hidden)]
+    pub fn set_ahead(&mut self, chunks: usize) {
+        self.ahead = chunks;
     }
 
     /// Number of bytes so far.
@@ -257,6 +265,9 @@ impl Upload {
         let is_to_convert = self.bucket.code_for(self.buffered as u64).is_some();
         self.begin_write(self.bucket.chunks.clone(), self.next, value, is_to_convert);
         (self.next.number, self.buffered) = (needed, 0);
+        while self.in_flight.len() > self.ahead {
+            self.await_oldest().await?;
+        }
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The cluster secret, from which nodes derive access tokens. The authority's directory has the original, and each node
+//! The token secret, from which nodes derive access tokens. The authority's directory has the original, and each node
 //! gets a copy beside its key.
 //!
 //! The cluster record has the salt and the hash of a token, but not the token. So a snapshot reveals no token, and yet
@@ -18,14 +18,14 @@ use quoit_ring::access::AccessToken;
 use super::file::{read, write_new};
 use super::{AuthorityError, OWNER_ONLY, hex, random};
 
-/// File name of the cluster secret.
+/// File name of the token secret.
 pub const CLUSTER_SECRET: &str = "cluster.secret";
 /// Minimum length of a secret, in characters.
 const SECRET_LENGTH_MIN: usize = 32;
 /// Maximum number of secrets in the file.
 const SECRETS_MAX: usize = 2;
 
-/// The lines of the file with the cluster secret, without white space around them. New tokens are derived from the first.
+/// The lines of the file with the token secret, without white space around them. New tokens are derived from the first.
 #[derive(Clone)]
 pub struct ClusterSecret(pub(super) Vec<String>);
 
@@ -46,7 +46,7 @@ impl ClusterSecret {
         };
         if !(1..=SECRETS_MAX).contains(&secrets.len()) || !secrets.iter().all(is_secret) {
             let message = format!(
-                "a cluster secret is one line of at least {SECRET_LENGTH_MIN} letters, digits and signs, such as \
+                "a token secret is one line of at least {SECRET_LENGTH_MIN} letters, digits and signs, such as \
                  `openssl rand -hex 32` gives; a second line may have the former secret"
             );
             return Err(AuthorityError::Unusable { path: path.to_owned(), message });
@@ -58,8 +58,13 @@ impl ClusterSecret {
     pub fn new_token(&self, name: String) -> Result<(TokenText, AccessToken), AuthorityError> {
         let salt = random()?;
         let text = Self::derive(&self.0[0], &name, &salt);
-        let entry =
-            AccessToken { name, hash: token_hash(text.as_bytes()), salt: Some(salt), grants: None };
+        let entry = AccessToken {
+            name,
+            hash: token_hash(text.as_bytes()),
+            salt: Some(salt),
+            grants: None,
+            expires: None,
+        };
         Ok((TokenText(text), entry))
     }
 

@@ -39,11 +39,10 @@ impl Subject {
         if !is_client_name(name) {
             return Err(AuthorityError::Name(name.chars().take(NAME_LENGTH_MAX + 1).collect()));
         }
-        let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
-        let tables = grant.iter().flat_map(|grant| &grant.tables);
-        if let Some(table) = { tables }.find(|name| name.is_empty() || !name.chars().all(good)) {
-            return Err(AuthorityError::Grant(format!("no table is called {table:?}")));
-        }
+        grant
+            .iter()
+            .try_for_each(Grant::check)
+            .map_err(|error| AuthorityError::Grant(error.to_string()))?;
         Ok(Self::Client(NamedClient {
             name: name.to_owned(),
             grants: grant.map(|grant| vec![grant]),

@@ -95,6 +95,7 @@ csi:
 {{- end -}}
 {{- if .Values.http.data -}}
 {{- $_ = merge $all.http (dict "data" true "require_token" true "certificate" "/etc/quoit/https/tls.crt" "key" "/etc/quoit/https/tls.key") -}}
+{{- $_ = set $all "s3" (dict "listen" (printf "%s:7271" $any)) -}}
 {{- end -}}
 {{- if .Values.backup.keySecret -}}
 {{- $_ = set $all "backup" (dict "key_file" "/etc/quoit/backup/key") -}}

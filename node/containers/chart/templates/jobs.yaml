@@ -1,7 +1,9 @@
 {{- $members := include "quoit.members" . | fromJsonArray }}
 {{- $commands := list (concat (list "resize" "--members") $members) }}
 {{- if or (eq .Values.init "always") (and (eq .Values.init "install") .Release.IsInstall) }}
-{{- $commands = prepend $commands (list "init" "--nodes" (len $members | toString) "--vnodes" (int .Values.vnodes | toString)) }}
+{{- $init := list "init" "--nodes" (len $members | toString) "--vnodes" (int .Values.vnodes | toString) }}
+{{- with .Values.shards }}{{ $init = concat $init (list "--shards" (int . | toString)) }}{{ end }}
+{{- $commands = prepend $commands $init }}
 {{- end }}
 {{- $spec := include "quoit.job" (dict "root" . "commands" $commands) }}
 # Creates the cluster, and lets new nodes join. This is no hook: `helm install --wait` runs hooks only when the pods are

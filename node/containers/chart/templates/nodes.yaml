@@ -35,7 +35,7 @@ spec:
       {{- end }}
     spec:
       {{- include "quoit.pod" . | nindent 6 }}
-      # The pause before the stop takes 5 s, requests in progress up to 7 s, and the delivery of hints up to 15 s.
+      # Services get 6 s to drop the pod, requests in progress up to 35 s, and the delivery of hints up to 15 s.
       terminationGracePeriodSeconds: 60
       {{- $selector := merge (dict) ($rack.nodeSelector | default dict) .Values.nodeSelector }}
       {{- with $rack.zone }}{{ $_ := set $selector "topology.kubernetes.io/zone" . }}{{ end }}
@@ -65,6 +65,7 @@ spec:
           ports:
             - { name: quic, containerPort: 7101, protocol: UDP }
             - { name: http, containerPort: 7201, protocol: TCP }
+            - { name: s3, containerPort: 7271, protocol: TCP }
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_IP, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
@@ -83,13 +84,9 @@ spec:
             failureThreshold: 6
           # Without `full`, an update would stop the next node before this one counts as a replica again.
           readinessProbe:
-            httpGet: { path: "/readyz?full", port: http }
+            httpGet: { path: "/readyz?full{{ if .Values.http.data }}&serving{{ end }}", port: http }
             periodSeconds: 2
             timeoutSeconds: 5
-          # Services take a moment to stop sending new connections to a pod.
-          lifecycle:
-            preStop:
-              sleep: { seconds: 5 }
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - { name: data, mountPath: /var/lib/quoit }

@@ -14,7 +14,7 @@ spec:
     - { name: quic, port: 7101, targetPort: quic, protocol: UDP }
 {{- if .Values.http.data }}
 ---
-# Spreads HTTPS, with the DynamoDB API, over the nodes that are ready.
+# Spreads HTTPS, with the APIs of DynamoDB and S3, over the nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,6 +29,25 @@ spec:
   selector: {{- include "quoit.nodeLabels" . | nindent 4 }}
   ports:
     - { name: https, port: {{ .Values.service.port }}, targetPort: http, protocol: TCP, appProtocol: https }
+    - { name: s3, port: {{ .Values.service.s3Port | default 7271 }}, targetPort: s3, protocol: TCP, appProtocol: https }
+{{- end }}
+{{- if (.Values.networkPolicy).enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "quoit.fullname" . }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "quoit.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "quoit.nodeLabels" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {{- include "quoit.releaseLabels" . | nindent 14 }}
+        {{- with .Values.networkPolicy.from }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}
 {{- if .Values.podMonitor.enabled }}
 ---

@@ -8,8 +8,12 @@
 //!
 //! Invariant: an empty node never makes a record by itself. So nodes that were all wiped create no second cluster.
 
-use quoit_protocol::founding::{Found, Vacancy};
-use quoit_ring::{Applicant, ClusterId, ClusterRecord, Epoch, NodeId, NodeName, Standing};
+use quoit_protocol::founding::{Abilities, Found, Vacancy};
+use quoit_ring::{
+    Applicant, ClusterId, ClusterRecord, Epoch, NodeId, NodeName, ShardCount, Standing,
+};
+
+use crate::messages::handshake::PEER_VERSION;
 
 /// Name of the document with the genesis that `quoit init` has offered.
 pub const GENESIS_FILE: &str = "genesis";
@@ -71,9 +75,10 @@ impl EmptyNode {
         &self.applicant
     }
 
-    /// The answer to each request of `quoit init`.
-    pub fn vacancy(&self) -> Vacancy {
-        Vacancy { applicant: self.applicant.clone(), genesis: self.genesis.clone() }
+    /// The answer to each request of `quoit init`, from a node for which this number of shards fits.
+    pub fn vacancy(&self, shards: ShardCount) -> Vacancy {
+        let abilities = Some(Abilities { version: PEER_VERSION, shards });
+        Vacancy { applicant: self.applicant.clone(), genesis: self.genesis.clone(), abilities }
     }
 
     /// Handles a request of `quoit init`.

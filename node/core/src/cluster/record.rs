@@ -73,6 +73,10 @@ pub struct RecordConsensus<O> {
     genesis: Genesis,
     /// The number of shards in the first record that this node proposes.
     pub(crate) first_shards: ShardCount,
+    /// The version of the first record, if this node proposes it; `None` while it waits for further members.
+    pub(crate) first_version: Option<u16>,
+    /// Whether all members can read a record that keeps the quota of a dropped table.
+    pub(crate) may_keep_quotas: bool,
     /// The names and host names in the configuration.
     names: Names,
     /// Whether all members can read a record with an extension.
@@ -162,6 +166,8 @@ impl<O: Clone> RecordConsensus<O> {
             shard: ShardId::WHOLE,
             incarnations: BTreeMap::new(),
             first_shards: ShardCount::ONE,
+            first_version: Some(0),
+            may_keep_quotas: false,
             propose_at: state.record.is_none().then_some(first_try),
             finish_at: None,
             failed_tries: 0,

@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
 use quoit_protocol::feed::{LaneOutcome, LanePage};
+use quoit_protocol::rights::Rights;
+use quoit_protocol::share::{SHARE_IS_USED, Tenant};
 use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_ring::TableId;
 use quoit_ring::tracking::{FeedId, Phase};
@@ -34,6 +36,7 @@ use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::operation::{Job, Origin, not_done};
 use crate::time::Instant;
 use crate::turn::Turn;
+use crate::turn::in_flight::InFlight;
 use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnRequest};
 
 /// Maximum number of unanswered reads of lanes at a node.
@@ -60,7 +63,7 @@ const WAKE_BYTES_MAX: usize = 16 << 20;
 #[derive(Default)]
 pub(crate) struct Watches {
     reads: BTreeMap<u64, LaneRead>,
-    of_client: BTreeMap<ConnectionId, BTreeSet<u64>>,
+    of_client: InFlight,
     lanes: BTreeMap<LaneId, WatchedLane>,
     batches: RecentBatches,
     timers: BTreeSet<(Instant, Timer)>,
@@ -122,27 +125,35 @@ impl Watches {
     }
 
     /// The failure for a client whose read would exceed a limit.
-    pub(crate) fn refusal(&self, connection: ConnectionId) -> Option<Failure> {
-        let of_client = self.of_client.get(&connection).map_or(0, BTreeSet::len);
+    pub(crate) fn refusal(&self, connection: ConnectionId, rights: &Rights) -> Option<Failure> {
+        let of_client = self.of_client.count(connection);
         let reason = if self.reads.len() >= READS_MAX {
             format!("this node serves {READS_MAX} watched lanes, its maximum: end other watches")
         } else if of_client >= READS_PER_CLIENT_MAX {
             format!(
                 "this client watches {READS_PER_CLIENT_MAX} lanes at this node, its maximum: end other watches"
             )
+        } else if !self.of_client.has_room_for(rights.tenant(), self.reads.len(), READS_MAX) {
+            format!("{} has its share of this node's watches, and {SHARE_IS_USED}", rights.name())
         } else {
             return None;
         };
         Some(Failure { retry_after_ms: 1_000, ..not_done(FailureCode::Overloaded, reason) })
     }
 
-    pub(crate) fn on_read(&mut self, read: LaneRead, is_publisher: bool, turn: &mut Turn<'_>) {
+    pub(crate) fn on_read(
+        &mut self,
+        read: LaneRead,
+        tenant: Tenant,
+        is_publisher: bool,
+        turn: &mut Turn<'_>,
+    ) {
         self.number += 1;
         let (id, lane) = (self.number, read.lane);
         self.forget_if_discarded(lane, turn);
         self.lanes.entry(lane).or_insert_with(|| WatchedLane::new(read.log)).is_publisher =
             is_publisher;
-        self.of_client.entry(read.client.0).or_default().insert(id);
+        self.of_client.begin(tenant, read.client.0, id);
         self.reads.insert(id, read);
         self.advance(id, turn);
         self.tend(lane, turn);
@@ -150,7 +161,7 @@ impl Watches {
 
     /// Ends the reads of a client that has disconnected. Each is answered, because the driver counts requests until then.
     pub(crate) fn on_client_closed(&mut self, connection: ConnectionId, turn: &mut Turn<'_>) {
-        for id in self.of_client.remove(&connection).unwrap_or_default() {
+        for id in self.of_client.take(connection) {
             self.answer_empty(id, LaneOutcome::Open, turn);
         }
     }
@@ -394,12 +405,7 @@ impl Watches {
         if let Some(lane) = self.lanes.get_mut(&read.lane) {
             lane.parked.remove(&id);
         }
-        if let Some(reads) = self.of_client.get_mut(&connection) {
-            reads.remove(&id);
-            if reads.is_empty() {
-                self.of_client.remove(&connection);
-            }
-        }
+        self.of_client.end(connection, id);
         turn.reply(Origin::Client { connection, request }, response);
     }
 }

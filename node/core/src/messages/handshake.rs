@@ -36,7 +36,7 @@ pub const RULES_SINCE: u16 = 8;
 pub const LAYOUT_SINCE: u16 = 6;
 /// The oldest peer protocol that has [`quoit_ring::Extension`]. Once the record has an extension, a node talks only to
 /// peers that speak this protocol.
-pub const EXTENSION_SINCE: u16 = 7;
+pub const EXTENSION_SINCE: u16 = quoit_ring::Extension::SINCE;
 /// The oldest peer protocol that this program speaks.
 pub const PEER_VERSION_MIN: u16 = 5;
 

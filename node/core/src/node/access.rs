@@ -2,16 +2,13 @@
 //! from [`Effect::FollowRecord`] on, and that effect precedes every answer which names the record's version.
 
 use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
-use quoit_protocol::{Failure, FailureCode};
-use quoit_ring::access::Access;
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::ClusterRecord;
+use quoit_ring::access::{Access, TENANTS_SINCE};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
 use crate::cluster::record::OperatorChange;
 use crate::event::{Effect, Effects};
-use crate::messages::handshake::EXTENSION_SINCE;
-use crate::messages::operation::not_done;
 use crate::time::{Instant, Now};
 
 impl NodeCore {
@@ -48,13 +45,21 @@ impl NodeCore {
             AccessAction::FromFiles(question) => {
                 return effects.push(Effect::AccessFiles { connection, request, question });
             }
-            AccessAction::Change(change) => {
-                OperatorChange::of_access(change, self.corrected_wall(now), self.access())
-            }
+            AccessAction::Change(change) => change,
         };
-        if let Some(failure) = self.extension_refusal("access rules", "access rule") {
+        let refusal = if change.is_for_tenants() {
+            self.feature_refusal(
+                TENANTS_SINCE,
+                "roles for prefixes, the role monitor, or tokens that expire",
+                "such rule",
+            )
+        } else {
+            self.extension_refusal("access rules", "access rule")
+        };
+        if let Some(failure) = refusal {
             return self.refuse_client(from, failure, now, effects);
         }
+        let change = OperatorChange::of_access(change, self.corrected_wall(now), self.access());
         self.propose_for_operator(from, change, ask.deadline_ms, now, effects);
     }
 
@@ -75,32 +80,6 @@ impl NodeCore {
     /// Deadline of a change of the record whose client waits for `deadline_ms`.
     pub(super) fn deadline_of_change(&self, deadline_ms: u32, now: Now) -> Instant {
         now.instant.plus_ms(deadline_ms.clamp(1, self.cluster.config.deadline_ms_max).into())
-    }
-
-    /// Why the record must not get its extension yet. A member of an older version could follow no later record, and
-    /// the version of a member that is away is unknown. The texts name what needs the extension, in the plural and in the
-    /// singular.
-    pub(super) fn extension_refusal(&self, things: &str, thing: &str) -> Option<Failure> {
-        let record = self.record().filter(|record| record.extension.is_none())?;
-        let liveness = &self.cluster.liveness;
-        let is_upgraded = |node: NodeId| {
-            node == self.cluster.config.node
-                || (liveness.is_connected(node) && liveness.speaks(node, EXTENSION_SINCE))
-        };
-        let mut members = self.cluster.consensus.members();
-        let node = members.find(|node| !record.is_dead(*node) && !is_upgraded(*node))?;
-        Some(if liveness.is_connected(node) {
-            let reason = format!(
-                "{node} runs an older version, which cannot read {things} in the cluster record: upgrade it first"
-            );
-            not_done(FailureCode::Invalid, reason)
-        } else {
-            let reason = format!(
-                "{node} cannot be reached, and the first {thing} in the cluster record needs all members: start \
-                 {node}, or remove it"
-            );
-            not_done(FailureCode::Unavailable, reason)
-        })
     }
 
     pub(super) fn tell_access(

@@ -1,6 +1,7 @@
 //! Handlers for the requests of clients. Also starts writes that a peer has forwarded.
 
 use quoit_protocol::rights::Rights;
+use quoit_protocol::share::SHARE_IS_USED;
 use quoit_protocol::snapshot::SnapshotQuestion;
 use quoit_protocol::{ClientRequest, Export, Failure, FailureCode, Get, Scan, StageKind, Write};
 use quoit_ring::{NodeId, TableId};
@@ -46,13 +47,14 @@ impl NodeCore {
             // A refused request counts too: background work must yield most when clients overload the node.
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
+            let refused = refused.or_else(|| self.share_refusal(rights, now));
             let refused = refused.or_else(|| self.table_refusal(head.table));
             let refused = refused.or_else(|| self.quota_refusal(client, &message, rights, now));
             if let Some(failure) = refused {
                 return turn!(self, now, effects).refuse(origin, failure);
             }
             // Before the operation begins, because it may answer at once, and the answer ends this count.
-            self.shard.pending.in_flight.begin(connection, request);
+            self.shard.pending.in_flight.begin(rights.tenant(), connection, request);
         }
         match message {
             ClientRequest::Hello(hello) => {
@@ -118,7 +120,7 @@ impl NodeCore {
             ClientRequest::AskAccess(ask) => self.on_ask_access(client, ask, now, effects),
             ClientRequest::AskBackups(ask) => self.on_ask_backups(client, ask.question, effects),
             ClientRequest::ChangeBackups(ask) => self.on_change_backups(client, ask, now, effects),
-            ClientRequest::ReadLane(read) => self.on_read_lane(client, *read, now, effects),
+            ClientRequest::ReadLane(read) => self.on_read_lane(client, rights, *read, now, effects),
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => {
@@ -245,6 +247,19 @@ impl NodeCore {
                 "this client has the maximum number of requests in progress at this node: try again later",
             )
         })
+    }
+
+    /// The failure for a client whose connections together have its share of this node's operations.
+    fn share_refusal(&mut self, rights: &Rights, now: Now) -> Option<Failure> {
+        let most = self.cluster.config.operations_max;
+        if self.shard.pending.in_flight.has_room_for(rights.tenant(), self.operation_count(), most)
+        {
+            return None;
+        }
+        let reason =
+            format!("{} has its share of this node's requests, and {SHARE_IS_USED}", rights.name());
+        let retry_after_ms = self.shard.pending.overload_backoff.on_refused(now.instant);
+        Some(Failure { retry_after_ms, ..not_done(FailureCode::Overloaded, reason) })
     }
 
     /// The failure for a client that names a table that only nodes use. To clients, such a table does not exist.

@@ -133,7 +133,7 @@ impl NodeCore {
             Duty::Intents => self.shard.register_keys.intents.on_deadline(turn),
             Duty::Transactions => self.shard.transactions.on_deadline(dots, turn),
             Duty::Record => {
-                self.choose_first_shards();
+                self.plan_first_record(now);
                 self.cluster.consensus.on_deadline(now.instant, effects);
                 self.on_record_events(now, effects);
             }

@@ -81,7 +81,9 @@ impl NodeCore {
         let has_layout = consensus.current().is_some_and(|record| record.layout.is_some());
         PeerHello {
             version_min: match has_layout || consensus.has_registers() {
-                _ if self.has_extension() || !self.shard().is_whole() => EXTENSION_SINCE,
+                _ if self.has_extension() || !self.shard().is_whole() => {
+                    EXTENSION_SINCE.max(self.record().map_or(0, ClusterRecord::version))
+                }
                 true => LAYOUT_SINCE,
                 false => PEER_VERSION_MIN,
             },
@@ -156,13 +158,7 @@ impl NodeCore {
         if let Some(record) = self.record() {
             let own = self.cluster.config.node;
             let here = |id: NodeId| id == own || self.cluster.liveness.is_connected(id);
-            // Members without virtual nodes, such as those that are about to join, are not needed.
-            let mut needed = match record.layout {
-                Some(_) => owners(record),
-                None => record.members.iter().map(|member| member.id).collect(),
-            };
-            // Members that were declared dead never come back.
-            needed.retain(|id| !record.is_dead(*id));
+            let needed = needed_members(record);
             let up = needed.iter().filter(|id| here(**id)).count();
             let is_near = |id: &&NodeId| record.datacenter(**id) == record.datacenter(own);
             let near = needed.iter().filter(is_near);
@@ -177,6 +173,23 @@ impl NodeCore {
         }
         self.cluster.process.was_ready = reasons.is_empty();
         reasons
+    }
+
+    /// Why most requests would fail here, as text for a load balancer: this node reaches less than half of the members. A majority of its own
+    /// datacenter is enough unless a `register` table needs the others. With exactly half, no other node could do better.
+    pub fn isolation(&self) -> Option<String> {
+        let record = self.record().filter(|_| self.stop_reason().is_none())?;
+        let is_away =
+            |id: &NodeId| !self.cluster.is_reachable(*id) && !self.cluster.liveness.is_stopped(*id);
+        self.cluster.consensus.members().find(is_away)?;
+        let needed = needed_members(record);
+        let away = needed.iter().filter(|id| is_away(id)).count();
+        let near = needed.iter().filter(|id| !self.cluster.is_far(**id));
+        let serves_near = !self.cluster.consensus.has_registers()
+            && 2 * near.clone().filter(|id| is_away(id)).count() < near.count();
+        (2 * away > needed.len() && !serves_near).then(|| {
+            format!("this node reaches only {} of {} members", needed.len() - away, needed.len())
+        })
     }
 
     /// Names the replicas that keep deleted data from being garbage-collected, as text for operators.
@@ -200,4 +213,13 @@ impl NodeCore {
             self.shard.membership.waits(it, &self.shard.recovery, &self.cluster, &self.shard.hints)
         })
     }
+}
+
+/// The members that requests need. Members that are about to join have no virtual nodes, and those that were declared dead never come back.
+fn needed_members(record: &ClusterRecord) -> Vec<NodeId> {
+    let needed = match record.layout {
+        Some(_) => owners(record),
+        None => record.members.iter().map(|member| member.id).collect(),
+    };
+    needed.into_iter().filter(|id| !record.is_dead(*id)).collect()
 }

@@ -13,6 +13,7 @@ use super::NodeCore;
 use crate::cluster::ClientRequestId;
 use crate::messages::operation::not_done;
 use crate::time::Now;
+use crate::turn::throttles::Charge;
 
 /// The pause that a full table asks for, in milliseconds. Only older clients try again.
 const FULL_PAUSE_MS: u32 = 1_000;
@@ -33,11 +34,17 @@ impl NodeCore {
         if message.head()?.is_exempt && rights.refuse(Need::Operate).is_none() {
             return None;
         }
-        let (record, mut steps) = (self.cluster.consensus.current()?, message.step_sizes());
-        for (step, (table, _)) in steps.iter_mut().enumerate() {
+        let record = self.cluster.consensus.current()?;
+        let sizes = message.step_sizes().into_iter();
+        let mut steps =
+            Vec::from_iter(sizes.map(|(account, bytes)| Charge { account, bytes, copies: 1 }));
+        for (step, Charge { account: table, copies, .. }) in steps.iter_mut().enumerate() {
             let Some(owner) = record.table_or_owner(*table) else { continue };
             let is_bookkeeping =
                 if *table == owner.id { owner.facts().is_bookkeeping } else { only_notes(message) };
+            if *table == owner.id && writes(message, step) {
+                *copies += owner.indexes().iter().filter(|it| !it.definition.is_local()).count();
+            }
             *table = account_of(*table, owner);
             let refusal = match throttles.is_closed(owner, now.instant)
                 && stores(message, step)
@@ -56,8 +63,16 @@ impl NodeCore {
                 });
             }
         }
-        throttles.on_admitted(from, &steps, now.instant);
+        throttles.on_admitted(from, steps, now.instant);
         None
+    }
+}
+
+/// Whether a step of a request may store or delete a value.
+fn writes(message: &ClientRequest, step: usize) -> bool {
+    match message {
+        ClientRequest::Transact(transact) => transact.steps[step].work.writes(),
+        _ => message.facts().is_write,
     }
 }
 

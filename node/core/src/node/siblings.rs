@@ -13,7 +13,6 @@ use crate::event::{Asker, Effect, Effects, StatusDetail};
 use crate::member::gathering::{Gathered, Question};
 use crate::member::letters::{Content, Letter};
 use crate::member::wishes::{self, Wishes};
-use crate::messages::handshake::EXTENSION_SINCE;
 use crate::messages::operation::{Origin, not_done};
 use crate::time::Now;
 use crate::turn::own_requests::OwnMessage;
@@ -130,18 +129,6 @@ impl NodeCore {
             false => turn!(self, now, effects).write_to(own.count().first(), content),
         }
         self.wish(|wishes| wishes.epoch = epoch, now, effects);
-    }
-
-    /// Lets a new cluster begin with the configured number of shards, unless a member is known to be too old for them.
-    pub(super) fn choose_first_shards(&mut self) {
-        if self.record().is_some() {
-            return;
-        }
-        let liveness = &self.cluster.liveness;
-        let is_old = |node| liveness.is_connected(node) && !liveness.speaks(node, EXTENSION_SINCE);
-        let has_old = self.cluster.consensus.members().any(is_old);
-        self.cluster.consensus.first_shards =
-            if has_old { ShardCount::ONE } else { self.cluster.config.first_shards };
     }
 
     /// The number of shards in the record, if this member has fewer.

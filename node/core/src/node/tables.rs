@@ -2,6 +2,7 @@
 
 use quoit_protocol::{ChangeTables, Failure, FailureCode, TableChange};
 use quoit_ring::ConflictPolicy;
+use quoit_ring::access::TENANTS_SINCE;
 
 use super::{NodeCore, turn};
 use crate::admission;
@@ -24,6 +25,8 @@ impl NodeCore {
         }
         let deadline = self.deadline_of_change(change.deadline_ms, now);
         let time = self.corrected_wall(now);
+        self.cluster.consensus.may_keep_quotas =
+            self.feature_refusal(TENANTS_SINCE, "quotas", "quota").is_none();
         self.cluster.consensus.on_change(
             from,
             (change.change, time),

@@ -1,6 +1,7 @@
 //! The handler for the reads of lanes. They wait for long and cost little, so they do not count as operations.
 
 use quoit_protocol::feed::{LaneOutcome, LanePage, ReadLane};
+use quoit_protocol::rights::Rights;
 
 use super::{NodeCore, turn};
 use crate::admission;
@@ -18,12 +19,14 @@ impl NodeCore {
     pub(super) fn on_read_lane(
         &mut self,
         (connection, request): ClientRequestId,
+        rights: &Rights,
         asked: ReadLane,
         now: Now,
         effects: &mut Effects,
     ) {
         let origin = Origin::Client { connection, request };
-        let refused = self.job_refusal(now).or_else(|| self.shard.watches.refusal(connection));
+        let refused =
+            self.job_refusal(now).or_else(|| self.shard.watches.refusal(connection, rights));
         let refused = refused.or_else(|| self.table_refusal(asked.head.table));
         let mut turn = turn!(self, now, effects);
         let admitted = match refused {
@@ -34,7 +37,7 @@ impl NodeCore {
             Ok((read, true)) => {
                 let is_publisher = self.publisher_of(read.lane, now) == Some(self.cluster.own());
                 let mut turn = turn!(self, now, effects);
-                self.shard.watches.on_read(read, is_publisher, &mut turn);
+                self.shard.watches.on_read(read, rights.tenant(), is_publisher, &mut turn);
             }
             Ok((read, false)) => {
                 let epoch = turn.cluster.consensus.epoch();

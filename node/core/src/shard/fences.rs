@@ -136,11 +136,9 @@ impl Fences {
             return;
         }
         self.list.expire(turn.instant());
-        let is_known =
-            |node| node == turn.own() || turn.cluster.liveness.has_spoken(node, ATTEMPTS_SINCE);
         let may_store = self.is_kept
             || self.gaps.is_empty()
-            || turn.cluster.consensus.members().all(is_known)
+            || turn.cluster.have_all_spoken(ATTEMPTS_SINCE)
             || turn.instant().ms_since(turn.cluster.process.started) >= VERSIONS_MS;
         if may_store && (is_new || self.storing == 0) {
             self.store(turn);

@@ -32,8 +32,18 @@ pub(crate) struct Throttles {
     buckets: BTreeMap<TableId, Bucket>,
     /// When this shard first saw each full table so.
     full_since: BTreeMap<TableId, Instant>,
-    /// The table that pays for each step of an unanswered request.
-    unanswered: BTreeMap<ClientRequestId, Vec<TableId>>,
+    /// What each step of an unanswered request was charged for.
+    unanswered: BTreeMap<ClientRequestId, Vec<Charge>>,
+}
+
+/// The work of one step, as far as its request shows it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Charge {
+    /// The table that pays.
+    pub(crate) account: TableId,
+    pub(crate) bytes: usize,
+    /// How often the step counts: once, and once more for each global index that it may write.
+    pub(crate) copies: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -95,31 +105,32 @@ impl Throttles {
         (excess_s > 0.0).then(|| (excess_s * 1_000.0).ceil() as u32)
     }
 
-    /// Charges an admitted request, given the paying table and the size of each of its steps.
+    /// Charges an admitted request.
     pub(crate) fn on_admitted(
         &mut self,
         request: ClientRequestId,
-        steps: &[(TableId, usize)],
+        steps: Vec<Charge>,
         now: Instant,
     ) {
-        for (table, bytes) in steps {
-            self.charge(*table, 1 + bytes / UNIT_BYTES, now);
+        for step in &steps {
+            self.charge(step.account, (1 + step.bytes / UNIT_BYTES) * step.copies, now);
         }
-        if steps.iter().any(|(table, _)| self.buckets.contains_key(table)) {
-            self.unanswered.insert(request, steps.iter().map(|(table, _)| *table).collect());
+        if steps.iter().any(|step| self.buckets.contains_key(&step.account)) {
+            self.unanswered.insert(request, steps);
         }
     }
 
-    /// Charges the size of an answer.
+    /// Charges the size of an answer, and that of an item which a small request has changed.
     pub(crate) fn on_answered(
         &mut self,
         request: ClientRequestId,
         response: &ClientResponse,
         now: Instant,
     ) {
-        let Some(tables) = self.unanswered.remove(&request) else { return };
-        for (step, table) in tables.into_iter().enumerate() {
-            self.charge(table, response.step_size(step) / UNIT_BYTES, now);
+        let Some(steps) = self.unanswered.remove(&request) else { return };
+        for (at, step) in steps.into_iter().enumerate() {
+            let touched = response.touched_size(at).saturating_sub(step.bytes) * step.copies;
+            self.charge(step.account, response.step_size(at).max(touched) / UNIT_BYTES, now);
         }
     }
 

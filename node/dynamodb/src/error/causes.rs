@@ -60,9 +60,7 @@ impl From<Refusal> for Error {
             | Refusal::ForeignOrigin
             | Refusal::Forbidden { .. } => Kind::AccessDenied,
             Refusal::Unauthenticated(_) => Kind::UnrecognizedClient,
-            Refusal::TooManyRequests | Refusal::TooManyBodies | Refusal::TooManyTransfers => {
-                Kind::Throttling
-            }
+            Refusal::NoRoom(_) | Refusal::TooManyTransfers => Kind::Throttling,
             Refusal::BodyTooLarge(_) => Kind::RequestTooLarge,
             Refusal::BodyBroken(_) => Kind::Serialization,
             Refusal::KeyTooLong { .. } => Kind::Validation,

@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, HashSet};
 
 use futures_util::{StreamExt, stream};
 use quoit_client::Key;
-use quoit_gateway::Need;
+use quoit_gateway::{Need, Share};
 use quoit_items::json::UncheckedItem;
 use quoit_items::{Item, Projection};
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Found, REPEATED_KEYS, key_to_read};
@@ -63,7 +62,7 @@ struct Part {
 struct Results {
     parts: Vec<PartResults>,
     size_bytes: usize,
-    memory: Vec<OwnedSemaphorePermit>,
+    memory: Vec<Share>,
 }
 
 struct PartResults {
@@ -150,6 +149,7 @@ impl Operation for BatchRead {
             }
             tables.push(table);
         }
+        let _room = context.requester.page_room().await?;
         let results = self.read(context, &tables, reads).await?;
         Ok(self.reply(results))
     }
@@ -235,7 +235,7 @@ impl Results {
         let added = items.len_bytes() - before;
         if self.size_bytes > 0 && self.size_bytes + added > ANSWER_BYTES_FREE {
             let fits = self.size_bytes + added <= ANSWER_BYTES_MAX;
-            match context.requester.body_memory().reserve(added as u64) {
+            match context.requester.reserve(added as u64) {
                 Ok(memory) if fits => self.memory.push(memory),
                 _ => {
                     items.truncate(before);

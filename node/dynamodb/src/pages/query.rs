@@ -81,6 +81,7 @@ impl Query {
 impl Operation for PartitionRead {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let table = context.readable(&self.selection.table).await?;
+        let _room = context.requester.page_room().await?;
         let (index, mut page) = (self.selection.find_index(&table).await?, Page::new());
         let last = match index {
             Some(index) => self.read_index(&table, &index, &mut page).await?,

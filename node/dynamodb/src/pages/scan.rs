@@ -92,6 +92,7 @@ impl Operation for TableRead {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
         let selection = &self.selection;
         let table = context.readable(&selection.table).await?;
+        let _room = context.requester.page_room().await?;
         let index = selection.find_index(&table).await?;
         selection.check_paths(&table)?;
         let mut page = Page::new();

@@ -85,6 +85,7 @@ impl SelectRead {
     ) -> Result<Reply, Error> {
         let Self { table: name, mut select, statement, token, parameters } = self;
         let table = context.readable(&name).await?;
+        let _room = context.requester.page_room().await?;
         let mut selection = Selection {
             table: name,
             index: select.index.take(),

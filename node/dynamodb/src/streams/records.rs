@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quoit_client::Value;
 use quoit_client::feed::{Event, EventKind};
+use quoit_gateway::Share;
 use quoit_items::{Item, KeySchema};
 use serde::Serialize;
 use serde_json::json;
@@ -104,7 +105,9 @@ impl Operation for ShardRead {
         }
         let (view, keys) = (View::of(&stream.feed), stream.table.rules().keys);
         let format = Format { stream: &arn, view, keys, region: context.region() };
-        let (records, has_ended) = self.read(&stream, &format).await?;
+        let (records, has_ended) =
+            self.read(&stream, &format, context.requester.page_room().await?).await?;
+        context.requester.confirm()?;
         let mut rest = json!({});
         if !has_ended {
             self.iterator.deadline_ms = context.now().0 + ITERATOR_LIFE_MS;
@@ -121,14 +124,19 @@ impl ShardRead {
         &mut self,
         stream: &Stream,
         format: &Format<'_>,
+        page: Share,
     ) -> Result<(JsonArray, bool), Error> {
         let (began, mut records, mut room) = (Instant::now(), JsonArray::default(), self.limit);
         let patience = (ROUND_WAIT / u32::from(stream.lanes.get())).max(WAIT_MIN);
+        let mut page = Some(page);
         let ShardIterator { next, since_ms, .. } = &mut self.iterator;
         loop {
             let has_records = room < self.limit;
-            let wait =
-                if has_records { Duration::ZERO } else { patience.saturating_sub(began.elapsed()) };
+            let wait = if has_records || page.is_some() {
+                Duration::ZERO
+            } else {
+                patience.saturating_sub(began.elapsed())
+            };
             // A search for a time skips many events, so the client's limit would make it slow.
             let limit = if *since_ms > 0 { RECORDS_MAX } else { room };
             let read = match stream
@@ -152,6 +160,10 @@ impl ShardRead {
                 }
             }
             next.number = read.next;
+            // A request that waits for events needs no room for a whole page.
+            if read.events.is_empty() && !read.has_ended && !has_records && page.take().is_some() {
+                continue;
+            }
             if room == 0
                 || read.has_ended
                 || read.events.is_empty()

@@ -6,7 +6,7 @@ use quoit_client::objects::{
     Bucket, Checksum, Condition, Object, ObjectError, Staged, Upload, Writer,
 };
 use quoit_gateway::objects::{Verdict, condition_of};
-use quoit_gateway::{Hosted, Transfers};
+use quoit_gateway::{Hosted, Requester};
 
 use super::{find, new_attributes, of_put, quoted};
 use crate::address::{Address, Query};
@@ -26,7 +26,7 @@ pub(crate) struct Source {
     bucket: Bucket,
     object: Object,
     range: Range<u64>,
-    transfers: Transfers,
+    requester: Requester,
 }
 
 pub(crate) async fn copy(call: &Call<'_>) -> Outcome {
@@ -100,7 +100,7 @@ impl Source {
                 Code::InvalidRequest.with("One request may copy 5 GiB: use a multipart upload.")
             );
         }
-        Ok(Self { bucket, object, range, transfers: call.requester.transfers() })
+        Ok(Self { bucket, object, range, requester: call.requester.clone() })
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -110,11 +110,13 @@ impl Source {
     /// Writes the bytes as an object or a part, and returns their checksum.
     pub(crate) async fn stage(
         self,
-        upload: Upload,
+        mut upload: Upload,
         algorithm: Option<Algorithm>,
     ) -> Result<(Staged, Option<Checksum>), Error> {
-        let _memory = self.transfers.reserve(Some(self.size())).await?;
-        let reader = self.bucket.read(&self.object, self.range).await?;
+        let transfer = self.requester.transfer(Some(self.size())).await?;
+        let mut reader = self.bucket.read(&self.object, self.range).await?;
+        reader.set_ahead(transfer.ahead() / 2);
+        upload.set_ahead(transfer.ahead() / 2);
         let (staged, hasher) = Writer::new(upload, Hasher::new(algorithm)).copy(reader).await?;
         Ok((staged, hasher.finish()))
     }

@@ -49,7 +49,7 @@ impl EventLoop {
         }
     }
 
-    /// Adds to the node's status what the core does not know: how the node's files compare with the record, and which jobs fail.
+    /// Adds to the node's status what the core does not know: how the node's files compare with the record, which jobs fail, and which pools refuse.
     pub(super) fn report_files(&mut self, status: &mut NodeStatus) {
         let recorded = self.core.record().map_or(Access::NONE, ClusterRecord::access);
         let (fingerprints, problem) = self.files_report.get_or_insert_with(|| {
@@ -59,6 +59,11 @@ impl EventLoop {
         fingerprints.report(status);
         status.problems.extend(problem.clone());
         status.problems.extend(self.metrics.job_problems());
+        status.problems.extend(self.metrics.refusals.problems());
+        let services = &self.file_rules.borrow().services;
+        status
+            .counters
+            .extend(services.iter().map(|(name, is_on)| ((*name).to_owned(), u64::from(*is_on))));
     }
 
     pub(super) fn answer_from_files(
@@ -76,7 +81,7 @@ impl EventLoop {
             FileQuestion::Rules => (files.written.clone(), None),
             FileQuestion::NewToken(name) => {
                 let secret = files.secret.as_ref().ok_or_else(|| invalid(format!(
-                    "{node} has no readable cluster secret: put the same file cluster.secret beside the key of each node \
+                    "{node} has no readable token secret: put the same file cluster.secret beside the key of each node \
                      (`openssl rand -hex 32` makes one), or name it in [access] secret_file, and reload the nodes"
                 )))?;
                 let (text, token) =

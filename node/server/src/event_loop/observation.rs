@@ -65,6 +65,9 @@ impl EventLoop {
         if let (Some(record), Some(end)) = (self.core.record(), self.core.lease_end(now)) {
             self.backups.renew_lease(record.epoch, end);
         }
+        if self.ready {
+            self.health.set_isolation(self.core.isolation());
+        }
         self.check_split();
         self.is_sibling_stuck = self.shards.is_any_stuck();
         let Some(others) = self.shards.observed() else { return };

@@ -66,6 +66,7 @@ impl EventLoop {
             tracing::info!(target: log_target::EVENT_LOOP, "ready");
             self.ready = true;
             self.share_record_with_backups();
+            self.health.set_isolation(self.core.isolation());
             self.health.set_ready();
             self.service.ready();
         } else {

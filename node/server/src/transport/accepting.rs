@@ -28,7 +28,7 @@ use super::limits::{
 use super::link::Link;
 use super::load::Load;
 use super::origin::Origin;
-use super::revalidation::revalidate_new;
+use super::revalidation::{audit_stranger, close_when_expired, revalidate_new};
 use super::shared::Shared;
 use super::stats::add;
 use super::token_bucket::TokenBucket;
@@ -127,7 +127,12 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, slot: HandshakeSlot) {
         Ok(Ok(connection)) => connection,
         // A node that only looks at the certificate may close the connection before its handshake has ended here.
         Ok(Err(error)) if is_given_up(&error) => return,
-        Ok(Err(error)) => return log_refusal(&shared, address, &explain(&error)),
+        Ok(Err(error)) => {
+            if matches!(error, ConnectionError::TransportError(_)) {
+                audit_stranger(&shared, None, address, &explain(&error));
+            }
+            return log_refusal(&shared, address, &explain(&error));
+        }
         Err(StepError::Shed) => return,
         Err(StepError::TooSlow) => {
             return log_refusal(&shared, address, &explain(&ConnectionError::TimedOut));
@@ -146,6 +151,7 @@ async fn serve(shared: Arc<Shared>, incoming: Incoming, slot: HandshakeSlot) {
         }
         (Err(error), _) => {
             Close::Refused.close(&connection, &error.to_string());
+            audit_stranger(&shared, None, address, &error.to_string());
             log_refusal(&shared, address, &error.to_string());
         }
     }
@@ -296,6 +302,9 @@ async fn serve_client(
     // Registered before its hello, so that silent connections count towards the maximum too.
     let Some(id) = shared.add_client(&link) else {
         add(&shared.counters.turned_away, 1);
+        if let Some((_, metrics)) = shared.witnesses.get() {
+            metrics.refusals.count("connections by QUIC", link.client_name().unwrap_or("a node"));
+        }
         return Close::TooMany.close(&connection, "this node has the maximum number of clients");
     };
     revalidate_new(shared, &link);
@@ -309,7 +318,9 @@ async fn serve_client(
                 target: log_target::TRANSPORT_ACCEPTING,
                 ?id, %address, "a client connected"
             );
+            let expiry = tokio::spawn(close_when_expired(Arc::clone(shared), Arc::clone(&link)));
             let ending = tasks.run().await;
+            expiry.abort();
             shared.remove_client(id);
             shared.inbox.send_event(Inbound::ClientClosed { connection: id });
             tracing::debug!(

@@ -53,6 +53,8 @@ const INCOMING_BYTES: u64 = 16 << 10;
 const INCOMING_BYTES_TOTAL: u64 = 4 << 20;
 /// Receive window of a client's connection before its first key operation, in bytes.
 const HELLO_RECEIVE_WINDOW_BYTES: u32 = 64 << 10;
+/// Number of connections that one name may have, however few are free.
+pub(super) const NAME_CONNECTIONS_MIN: usize = 32;
 /// How long a client must have been idle before it may be disconnected to make room for another client.
 pub(super) const CLIENT_IDLE_MIN: Duration = Duration::from_secs(5);
 /// Maximum number of bytes of one client in the inbox. A single larger message is allowed.

@@ -74,6 +74,12 @@ impl Link {
         self.bearer.is_some()
     }
 
+    /// The name in the certificate of a client; `None` for nodes and their gateways.
+    pub(super) fn client_name(&self) -> Option<&str> {
+        let Bearer::Client(client) = self.bearer.as_deref()? else { return None };
+        Some(&client.name)
+    }
+
     /// Waits until a client may send its next request: its allowance is not used up, and it has read most of
     /// its answers. While this waits, the node reads nothing from the client's stream, and QUIC's flow
     /// control stops the client. Peers never wait here.

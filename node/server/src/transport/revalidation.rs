@@ -1,8 +1,11 @@
 //! Checks open connections again after a change of certificates. Connections that would be refused now are
 //! closed.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use quoit_certificates::authority::Parsed;
 use quoit_certificates::bearer::chain_of;
 use quoit_quic::with_dates;
 use rustls::pki_types::UnixTime;
@@ -11,7 +14,11 @@ use rustls::{CertificateError, Error};
 use super::closing::Close;
 use super::link::Link;
 use super::shared::Shared;
+use crate::audit::{AuditOutcome, Entry, Via};
 use crate::log_target;
+
+/// How often the wall clock is read while a certificate is valid. The clock may be set meanwhile.
+const CLOCK_LOOK: Duration = Duration::from_secs(60);
 
 /// Checks the certificates of all connections. A check takes a tenth of a millisecond, so other tasks may run
 /// after each one.
@@ -40,6 +47,40 @@ pub(super) fn close_if_revoked(shared: &Shared, link: &Link) {
     }
 }
 
+/// Closes the connection of a client when its certificate expires.
+pub(super) async fn close_when_expired(shared: Arc<Shared>, link: Arc<Link>) {
+    let chain = chain_of(link.connection.peer_identity());
+    let Some(Ok(own)) = chain.first().filter(|_| link.client_name().is_some()).map(Parsed::read)
+    else {
+        return;
+    };
+    // A certificate is valid during its last second.
+    while let Ok(left) = (own.not_after + Duration::from_secs(1)).duration_since(SystemTime::now())
+    {
+        tokio::time::sleep(left.min(CLOCK_LOOK)).await;
+    }
+    revalidate(&shared, &link);
+}
+
+/// Notes a certificate that is not accepted in the audit log. TLS does not give out the name in one that fails its handshake.
+pub(super) fn audit_stranger(
+    shared: &Shared,
+    name: Option<&str>,
+    address: SocketAddr,
+    reason: &str,
+) {
+    let Some((audit, _)) = shared.witnesses.get() else { return };
+    audit.note(&Entry {
+        who: name.unwrap_or("unknown").to_owned(),
+        address: Some(address),
+        via: Via::Quic,
+        action: "authenticate",
+        target: None,
+        outcome: AuditOutcome::Unauthenticated,
+        reason: Some(reason.to_owned()),
+    });
+}
+
 fn revalidate(shared: &Shared, link: &Arc<Link>) {
     let chain = chain_of(link.connection.peer_identity());
     let Some((first, rest)) = chain.split_first() else { return };
@@ -64,5 +105,6 @@ fn close(shared: &Shared, link: &Link, error: &Error) {
     );
     let reason = format!("its certificate is no longer accepted: {error}");
     Close::Refused.close(&link.connection, &reason);
+    audit_stranger(shared, link.client_name(), address, &reason);
     shared.record_refusal(address, &reason);
 }

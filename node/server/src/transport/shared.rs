@@ -10,6 +10,7 @@ use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
 use quoit_core::handshake::{self, LAYOUT_SINCE};
 use quoit_core::peer::{Class, PeerHello};
+use quoit_protocol::share::leaves_room;
 use quoit_ring::{ClusterId, Epoch, NodeId, ShardCount, ShardId, canonical};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep_until, timeout};
@@ -19,7 +20,7 @@ use super::allowance::ALL_CONTROL_REQUESTS;
 use super::closing::Close;
 use super::finding::Directory;
 use super::inbox::Inbox;
-use super::limits::{AcceptLimits, CLIENT_IDLE_MIN, LINGER_TIMEOUT, Limits};
+use super::limits::{AcceptLimits, CLIENT_IDLE_MIN, LINGER_TIMEOUT, Limits, NAME_CONNECTIONS_MIN};
 use super::link::Link;
 use super::members::{Members, ToDial};
 use super::outbox::{Outbox, PutResult};
@@ -67,6 +68,9 @@ pub(super) struct Shared {
     pub(super) large_room: Semaphore,
     state: Mutex<State>,
     refusals: Mutex<RefusalLog>,
+    /// Where refused clients are reported.
+    pub(super) witnesses:
+        std::sync::OnceLock<(crate::audit::AuditLog, Arc<crate::metrics::Metrics>)>,
     twins: Mutex<Twins>,
     peer_traffic: Mutex<PeerTraffic>,
     /// Outboxes that got messages since the last flush.
@@ -101,6 +105,7 @@ impl Shared {
             limits,
             state: Mutex::default(),
             refusals: Mutex::default(),
+            witnesses: std::sync::OnceLock::new(),
             twins: Mutex::default(),
             peer_traffic: Mutex::default(),
             unflushed: Mutex::default(),
@@ -306,11 +311,18 @@ impl Shared {
         let source = link.source();
         let of_source = state.clients.values().filter(|other| other.source() == source).count();
         let is_source_full = of_source >= limits.connections_per_source_max;
-        if is_source_full || state.clients.len() >= limits.connections_max {
-            // If this source has used up its share, only another client of the same source may make room.
+        let name = link.client_name();
+        let of_name = state.clients.values().filter(|other| other.client_name() == name).count();
+        let free = limits.connections_max.saturating_sub(state.clients.len() + 1);
+        let is_name_full =
+            name.is_some() && of_name >= NAME_CONNECTIONS_MIN && !leaves_room(of_name + 1, free);
+        if is_source_full || is_name_full || state.clients.len() >= limits.connections_max {
+            // If this source or this name has used up its share, only another client with the same one may make room.
             let idle = |(id, other): (&ConnectionId, &Arc<Link>)| {
                 let idle = other.idle().filter(|idle| *idle >= CLIENT_IDLE_MIN)?;
-                (!is_source_full || other.source() == source).then_some((idle, *id))
+                let is_alike = (!is_source_full || other.source() == source)
+                    && (!is_name_full || other.client_name() == name);
+                is_alike.then_some((idle, *id))
             };
             let (_, longest) = state.clients.iter().filter_map(idle).max()?;
             if let Some(other) = state.clients.remove(&longest) {

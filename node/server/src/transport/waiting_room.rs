@@ -15,7 +15,7 @@ use quoit_certificates::bearer::bearer_of_connection;
 use quoit_certificates::material::TlsMaterial;
 use quoit_certificates::roles::AccessRules;
 use quoit_core::operation::not_done;
-use quoit_protocol::founding::{Found, FoundingMessage, Vacancy};
+use quoit_protocol::founding::{Abilities, Found, FoundingMessage, Vacancy};
 use quoit_protocol::frame::{BODY_BYTES_MAX, Frame, SHARED_STREAM_BODY_BYTES_MAX, take_frame};
 use quoit_protocol::rights::Need;
 use quoit_protocol::{ClientRequest, ClientResponse, FailureCode};
@@ -160,7 +160,7 @@ async fn converse(reception: &Reception, connection: &Connection) -> Option<()> 
     let bearer = bearer_of_connection(connection.peer_identity(), reception.cluster).ok()?;
     let (mut send, mut receive) = connection.accept_bi().await.ok()?;
     let hello = read(&mut receive, SHARED_STREAM_BODY_BYTES_MAX).await?;
-    let Ok(ClientRequest::Hello(_)) = ClientRequest::read(&hello) else { return None };
+    let Ok(ClientRequest::Hello(greeting)) = ClientRequest::read(&hello) else { return None };
     // Any other client is told the same, and cannot go on. The cluster's record may give it a role that this node does not
     // know, so a refusal for good would be wrong.
     let answer = ClientResponse::from(not_done(FailureCode::Unavailable, EMPTY));
@@ -174,7 +174,9 @@ async fn converse(reception: &Reception, connection: &Connection) -> Option<()> 
     let Ok(FoundingMessage::Found(request)) = FoundingMessage::read(&frame) else { return None };
     let (answer, answered) = oneshot::channel();
     reception.questions.send(Question { request, answer }).await.ok()?;
-    let answer = FoundingMessage::Vacancy(Box::new(answered.await.ok()?));
+    let mut vacancy = answered.await.ok()?;
+    vacancy.abilities.take_if(|_| greeting.version_max < Abilities::SINCE);
+    let answer = FoundingMessage::Vacancy(Box::new(vacancy));
     write(&mut send, |buffer| answer.put(frame.request, buffer)).await
 }
 

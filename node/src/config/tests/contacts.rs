@@ -75,7 +75,9 @@ fn a_cluster_with_a_contact_on_another_host_is_not_local() {
 fn contacts_and_settings_of_a_new_cluster_exclude_each_other() {
     let because = "is only for the initial members of a new cluster: remove it, or remove contacts";
     for (key, line) in [("vnodes", "vnodes = 8"), ("replication", "replication = 1")] {
-        let expected = format!("line 15: cluster.{key}: {because}");
+        let expected = format!(
+            "line 15: cluster.{key}: {because}; `quoit init` has options for nodes with names"
+        );
         refused("contacts =", &format!("{line}\ncontacts ="), &expected);
     }
     let both = format!("{}\n[[cluster.members]]\nid = \"n4\"\n", joining());

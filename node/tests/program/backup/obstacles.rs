@@ -24,7 +24,11 @@ fn an_obstacle_costs_a_restore_only_what_it_concerns_and_is_named() {
     up.run(&["tables", "drop", "web", "--yes"]);
     up.run(&["volume", "create", "base", "--size", "1M"]);
     up.run(&["volume", "clone", "base", "web"]);
-    up.fails(&["restore", folder, "--table", "web"], 2, "web exists already");
+    let said = describe(&up.command(&["restore", folder, "--table", "web"]).output().unwrap());
+    assert!(
+        said.contains("restored web") && said.contains("write base/web for that one"),
+        "{said}"
+    );
     up.stop();
 
     let files = fs::read_dir(Path::new(folder).join("tables")).unwrap().map(Result::unwrap);

@@ -9,8 +9,8 @@ use super::*;
 
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 const WATCH: &str = "/v1/tables/orders/watch";
-/// Three quarters of the connections that the nodes of this test allow.
-const WATCHES_MAX: usize = 24;
+/// Watches get three quarters of the connections that the nodes of this test allow, and one client three quarters of these.
+const WATCHES_MAX: usize = 18;
 
 /// An open watch.
 struct Stream(BufReader<TcpStream>);

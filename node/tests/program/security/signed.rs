@@ -1,4 +1,4 @@
-//! Signed requests to the DynamoDB API: access keys, roles, the cluster secret, and what operators see of the requests.
+//! Signed requests to the DynamoDB API: access keys, roles, the token secret, and what operators see of the requests.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -225,7 +225,7 @@ fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
     cluster.reload_node(2);
     assert_eq!(cluster.call(2, shop, "GetItem", GET).0, "503 ServiceUnavailable");
     let status = cluster.does(ADMIN, "status");
-    let problem = status.lines().find(|line| line.contains("cluster secret"));
+    let problem = status.lines().find(|line| line.contains("token secret"));
     assert!(
         problem.is_some_and(|line| line.contains("n2") && line.contains("of shop")),
         "{status}"
@@ -234,7 +234,7 @@ fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
     fs::write(&path, format!("{new}\n{former}")).expect("ours");
     cluster.reload_node(2);
     assert_eq!(cluster.call(2, shop, "GetItem", GET).0, DONE);
-    assert!(!cluster.does(ADMIN, "status").contains("cluster secret"));
+    assert!(!cluster.does(ADMIN, "status").contains("token secret"));
 }
 
 fn a_token_signs_at_a_new_node_and_is_in_no_file(cluster: &Cluster, shop: Key<'_>) {

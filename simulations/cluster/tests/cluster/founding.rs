@@ -61,7 +61,8 @@ fn empty_node(host: usize, genesis: Option<ClusterRecord>) -> EmptyNode {
 fn command(nodes: usize, key: u64) -> Command {
     let vnodes = VnodeCount::new(8).expect("a power of two");
     let ring_key = RingKey(key, key);
-    let founder = Founder { cluster: ClusterId(7), nodes, vnodes, replication: 3, ring_key };
+    let founder =
+        Founder { cluster: ClusterId(7), nodes, vnodes, replication: 3, shards: None, ring_key };
     let silent = |host| (address_of(host), Finding::Silent("no answer".to_owned()));
     Command { founder, findings: (0..nodes).map(silent).collect() }
 }
@@ -144,7 +145,7 @@ impl Run {
             }
             Reaction::Start(enrolled) => self.start(at, &enrolled),
         }
-        Finding::Empty(Box::new(self.hosts[at].empty.vacancy()))
+        Finding::Empty(Box::new(self.hosts[at].empty.vacancy(quoit_ring::ShardCount::ONE)))
     }
 
     /// An empty node looks at the record of a node that has started.
@@ -206,7 +207,7 @@ fn decision(
     change: impl FnOnce(&mut BTreeMap<SocketAddr, Finding>),
 ) -> Decision {
     let finding = |(at, host): (usize, &EmptyNode)| {
-        (address_of(at), Finding::Empty(Box::new(host.vacancy())))
+        (address_of(at), Finding::Empty(Box::new(host.vacancy(quoit_ring::ShardCount::ONE))))
     };
     let mut findings = hosts.iter().enumerate().map(finding).collect();
     change(&mut findings);
@@ -224,7 +225,7 @@ fn a_command_waits_for_exactly_its_nodes_and_for_every_address() {
     assert!(waits(further(Finding::Silent("no answer".to_owned())), "no answer"));
     assert_eq!(further(Finding::Member(node(1))), Decision::Exists);
     // A node may have two addresses.
-    let again = further(Finding::Empty(Box::new(hosts[1].vacancy())));
+    let again = further(Finding::Empty(Box::new(hosts[1].vacancy(quoit_ring::ShardCount::ONE))));
     assert!(matches!(again, Decision::Offer(address, _) if address == address_of(0)), "{again:?}");
 }
 

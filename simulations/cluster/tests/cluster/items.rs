@@ -4,6 +4,7 @@ mod calls;
 mod edits;
 mod ended_expiry;
 mod expiry;
+mod quotas;
 mod repetitions;
 mod schemas;
 

@@ -52,6 +52,7 @@ mod siblings;
 mod sloppy;
 mod spans;
 mod storage;
+mod tenants;
 mod transactions;
 mod waits;
 mod wider_tables;

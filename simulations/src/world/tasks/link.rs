@@ -239,7 +239,7 @@ impl Link {
 
     pub(super) fn take_wishes(&self) -> Vec<(u64, Wish)> {
         let mut state = self.state();
-        while let Ok(Command::Submit { mut operation, reply }) = state.commands.try_recv() {
+        while let Ok(Command::Submit { mut operation, reply, .. }) = state.commands.try_recv() {
             operation.deadline.0 = operation.deadline.0.saturating_sub(state.now_us);
             state.send(operation, Reply::ToLibrary(reply), self.delays);
         }

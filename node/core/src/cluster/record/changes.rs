@@ -349,7 +349,7 @@ impl<O: Clone> RecordConsensus<O> {
         while let Some(change) = self.changes.front()
             && let Some(record) = &self.current
         {
-            match change.next_record(record) {
+            match change.next_record(record, self.may_keep_quotas) {
                 Err(_) if change.is_table_changed(record, self.newest()) => return,
                 Err(result) => {
                     let change = self.changes.pop_front().expect("just seen");
@@ -422,7 +422,11 @@ impl<O> PendingChange<O> {
 
     /// Returns the record to propose for this change, or the result if no record is needed. `Ok(None)`: the change
     /// waits for a later record, which is still being saved.
-    fn next_record(&self, record: &ClusterRecord) -> Result<Option<ClusterRecord>, ChangeResult> {
+    fn next_record(
+        &self,
+        record: &ClusterRecord,
+        may_keep_quotas: bool,
+    ) -> Result<Option<ClusterRecord>, ChangeResult> {
         let mut next = record.clone();
         next.epoch = Epoch(record.epoch.0 + 1);
         match &self.meaning {
@@ -483,6 +487,9 @@ impl<O> PendingChange<O> {
                         None => ChangeResult::UnknownTable,
                     });
                 };
+                if may_keep_quotas {
+                    next.keep_quota(doomed);
+                }
                 next = next
                     .without_table(doomed)
                     .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;

@@ -51,6 +51,10 @@ impl<O: Clone> RecordConsensus<O> {
     /// Proposes the first record of the cluster, with a random ring key. If the initial members are in several
     /// datacenters, these count separately.
     pub(super) fn propose_first(&mut self, now: Instant, effects: &mut Effects) {
+        let Some(version) = self.first_version else {
+            self.propose_at = Some(now.plus_ms(20 + self.random.below(BACK_OFF_MS)));
+            return;
+        };
         let ring_key = RingKey(self.random.draw(), self.random.draw());
         let genesis = &self.genesis;
         let record = assignment::initial_record(
@@ -67,6 +71,7 @@ impl<O: Clone> RecordConsensus<O> {
                     record.names_mut().clone_from(&self.names);
                 }
                 record.begin_with_shards(self.first_shards);
+                record.require_version(version);
                 self.propose(record, None, now, effects);
             }
             Err(error) => effects.push(Effect::Note(format!(

@@ -113,9 +113,13 @@ impl<O: Clone> RecordConsensus<O> {
             ));
         }
         // An older program gets the record without its extension, and would undo all revocations and lose all schemas.
-        if record.extension.is_none()
-            && self.newest().is_some_and(|newest| newest.extension.is_some())
-        {
+        let lacks_rules = |newest: &ClusterRecord| {
+            record.version() < newest.version()
+                && (record.extension.is_none()
+                    || newest.access().is_for_tenants()
+                    || newest.extension.as_ref().is_some_and(|it| !it.quotas.is_empty()))
+        };
+        if self.newest().is_some_and(lacks_rules) {
             let reason = "the record lacks the cluster's access rules and schemas, or its feeds and indexes: run quoit recover with the version of the nodes";
             return Err(reason.to_owned());
         }

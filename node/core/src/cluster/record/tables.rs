@@ -6,7 +6,7 @@ use quoit_protocol::schema::SchemaRefusal;
 use quoit_ring::TableKind;
 use quoit_ring::layout::{widen, widen_for_code};
 use quoit_ring::{
-    Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, Table,
+    Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, TABLES_MAX, Table,
     TableAlteration, TableId, TableOptions, TableSchema,
 };
 
@@ -14,8 +14,6 @@ use super::change_result::ChangeResult;
 use super::schemas;
 use super::tracking::TrackingRequest;
 
-/// Maximum number of tables in a cluster.
-const TABLES_MAX: usize = 1_024;
 /// Why the options of a `register` table are refused, as text for people.
 const NOT_MAJORITY: &str = "a register table always asks a majority of its replicas: leave out the \
     levels and --sloppy";
@@ -73,12 +71,13 @@ impl NewTable {
             is_ordered: self.is_ordered,
             has_volumes: self.has_volumes,
             bucket,
+            quota: record.inherit_quota(&self.name),
             ..table
         };
         check_table(&table, staying_count(&record), record.is_separate())?;
         check_levels(&self.options, record.is_separate())?;
         // Retired tables count, so that they cannot let the record grow without a bound while their replicas are away.
-        if record.visible_tables().count() + record.retired_tables().count() >= TABLES_MAX {
+        if record.free_tables() == 0 {
             return Err(match self.schema {
                 Some(_) => schemas::refusal(SchemaRefusal::Full),
                 None => ChangeResult::Invalid(format!(

@@ -94,9 +94,7 @@ pub(super) fn next_state(
 fn set_expiry(state: &mut LaneState, feed: &Feed, first: u64, turn: &Turn<'_>) {
     let now = corrected_time(turn);
     // A node of an earlier release could not decode the state.
-    let knows_cuts =
-        |node| node == turn.own() || turn.cluster.liveness.has_spoken(node, RULES_SINCE);
-    let may_cut = turn.cluster.consensus.members().all(knows_cuts);
+    let may_cut = turn.cluster.have_all_spoken(RULES_SINCE);
     // The voters may have chosen a longer retention. If they have not, the first batch under the lease makes a cut.
     let is_cut_off = may_cut && rules::lease_ended(turn).is_some() && !rules::is_catching_up(turn);
     let expires = now.plus_ms(if is_cut_off { Feed::RETENTION_MS_MAX } else { feed.retention_ms });

@@ -71,7 +71,10 @@ impl Computed {
         let proposal = match self.propose(task, basis) {
             Ok(proposal) => proposal,
             Err(Obstacle::ValueMissing) => return Err(ValueMissing),
-            Err(Obstacle::Unfit(reason)) => return Ok(self.refusal(Verdict::Unfit, None, reason)),
+            Err(Obstacle::Unfit(reason)) => {
+                let items = EditedItems { size_bytes: self.item_bytes(), ..EditedItems::default() };
+                return Ok(self.refusal(Verdict::Unfit, Some(items), reason));
+            }
             Err(Obstacle::ConditionFalse) => {
                 let old = self.value_if(returned.old_if_false, basis)?;
                 let items = EditedItems { old, new: None, size_bytes: self.item_bytes() };
