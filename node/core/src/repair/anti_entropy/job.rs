@@ -19,7 +19,7 @@ use quoit_storage::layout::{StoredKey, leaf_range};
 use quoit_storage::trees::depth_of_leaves;
 
 use self::ranges::{Merging, Surveyed};
-use super::NODES_MAX;
+use super::{ITEMS_MAX, NODES_MAX};
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::peer::{CompareNodes, PeerMessage, Refusal, RepairHead};
 use crate::repair::messages::RepairRow;
@@ -55,6 +55,8 @@ pub(super) struct Job {
     leaves: BTreeSet<u32>,
     /// Ranges of keys that are still to be compared, ascending: the first key (included) and the end (excluded).
     ranges: VecDeque<(Bytes, Option<Bytes>)>,
+    /// Maximum number of keys in the next survey. Those behind the end of the peer's answer are read in vain.
+    items_max: usize,
     state: State,
     result: JobResult,
     /// This replica's floor, if it trusts its virtual node: what it pushes to the peer then also tells what was
@@ -205,6 +207,7 @@ impl Job {
             to_walk: VecDeque::new(),
             leaves: BTreeSet::new(),
             ranges: VecDeque::new(),
+            items_max: ITEMS_MAX,
             state: State::Surveying,
             result,
             authority: None,

@@ -20,6 +20,9 @@ use crate::messages::peer::{Push, RangeDifferences, Reconcile};
 use crate::repair::anti_entropy::serve::{is_merged, mutation_of, wire_row};
 use crate::repair::anti_entropy::{ITEMS_MAX, ROWS_MAX};
 
+/// Least number of keys for which a survey asks.
+const ITEMS_MIN: usize = 16;
+
 /// What this replica holds of a part of a range.
 pub(super) struct Surveyed {
     /// The keys, each with a digest of what it holds.
@@ -52,7 +55,7 @@ impl Job {
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
         let range =
             Range { vnode, placement, rescaled: record.rescaled_placements(), floor, from, to };
-        Step::Storage(StorageRequest::Survey { range, items_max: ITEMS_MAX })
+        Step::Storage(StorageRequest::Survey { range, items_max: self.items_max })
     }
 
     /// Whether any of these keys may belong to the job's placement. A store cannot read the label of a damaged key, so
@@ -132,6 +135,12 @@ impl Job {
         if !differences.rows.iter().all(|(key, _)| is_inside(key)) {
             return Err(Failure::Malformed("keys outside the range that was asked for"));
         }
+        // A full answer shows how many keys fit into one. Otherwise the next one may have room for more.
+        let fitting = match until {
+            Some(_) => items.partition_point(|(key, _)| is_inside(key.bytes())),
+            None => self.items_max,
+        };
+        self.items_max = (fitting + fitting / 2).clamp(ITEMS_MIN, ITEMS_MAX);
         self.result.is_trusted &= differences.is_trusted;
         let has_unknown = self.compares_any(differences.unknown.iter(), record);
         // A learner copies such keys after the job, because rebuilds do not reach it.
@@ -355,6 +364,16 @@ mod tests {
         catches_up_to: None,
     };
 
+    const EQUAL: RangeDifferences = RangeDifferences {
+        rows: Vec::new(),
+        unmatched: Vec::new(),
+        until: None,
+        unknown: Vec::new(),
+        hides_keys: false,
+        floor: HybridTime::ZERO,
+        is_trusted: true,
+    };
+
     fn context(record: &ClusterRecord) -> JobContext<'_> {
         let head = RepairHead {
             epoch: record.epoch,
@@ -378,21 +397,46 @@ mod tests {
         job.ranges.push_back((Bytes::new(), None));
         let (items, floor, from, to) = (Vec::new(), HybridTime::ZERO, Bytes::new(), None);
         job.state = State::Reconciling(Surveyed { items, floor, from, to });
-        let differences = RangeDifferences {
-            rows: [1, 2, 3].map(row).to_vec(),
-            unmatched: Vec::new(),
-            until: None,
-            unknown: Vec::new(),
-            hides_keys: false,
-            floor,
-            is_trusted: true,
-        };
+        let differences = RangeDifferences { rows: [1, 2, 3].map(row).to_vec(), ..EQUAL };
         let step = job.on_differences(differences, &context(&record));
         let Ok(Step::Storage(StorageRequest::ApplyMany { mutations, .. })) = step else {
             panic!("the peer has done nothing wrong");
         };
         assert_eq!(mutations.len(), 1);
         assert_eq!(mutations[0].key.table(), TableId(2));
+    }
+
+    /// The keys that a job surveys in a range of 20,000, and its steps. Each answer is full after 20 of the first `stale` keys.
+    fn surveyed_and_steps(stale: usize) -> (usize, usize) {
+        let record = record();
+        let key = |at: u32| StoredKey::new(record.token(b"k"), TableId(2), b"k", &at.to_be_bytes());
+        let keys = Vec::from_iter((0..20_000).map(|at| (key(at).expect("short"), 1)));
+        let bytes_at = |at: usize| keys.get(at).map(|(key, _)| key.bytes().clone());
+        let mut job = Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE);
+        job.ranges.push_back((Bytes::new(), None));
+        let (mut step, mut surveyed, mut steps) = (job.survey(&record), 0, 0);
+        while let Step::Storage(StorageRequest::Survey { range, items_max }) = step {
+            let first = keys.partition_point(|(key, _)| *key.bytes() < range.from);
+            let end = keys.len().min(first + items_max);
+            let survey = Survey {
+                items: keys[first..end].to_vec(),
+                until: bytes_at(end),
+                ..Survey::default()
+            };
+            job.on_surveyed(survey, &context(&record));
+            let until = bytes_at(first + 20).filter(|_| first + 20 < end.min(stale));
+            step = job
+                .on_differences(RangeDifferences { until, ..EQUAL }, &context(&record))
+                .expect("it is valid");
+            (surveyed, steps) = (surveyed + end - first, steps + 1);
+        }
+        (surveyed, steps)
+    }
+
+    #[test]
+    fn a_stale_range_is_surveyed_less_than_twice_and_equal_keys_take_few_steps() {
+        assert!((20_000..40_000).contains(&surveyed_and_steps(20_000).0));
+        assert!(surveyed_and_steps(100).1 < 25);
     }
 
     #[test]
