@@ -26,6 +26,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of streams that a node may have open to the client. Each carries one large response.
 const INCOMING_STREAMS_MAX: u32 = 16;
+/// Size of the buffer for received packets that the kernel is asked for.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// TLS configurations for connections to this host and to other hosts.
 #[derive(Debug, Clone)]
@@ -94,6 +96,8 @@ fn socket(any: SocketAddr) -> io::Result<Socket> {
         // If the system refuses this, only IPv6 addresses can be reached.
         let _ = socket.set_only_v6(false);
     }
+    // The default buffer drops packets of each large answer. The kernel may grant less.
+    let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
     socket.bind(&any.into())?;
     Ok(socket)
 }
