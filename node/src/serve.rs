@@ -239,6 +239,8 @@ async fn watch_over(
                 want_split(directories, count)?;
                 return Ok(Ended::ToStartAgain);
             }
+            // The other members carry out the requests of a node that has left, and a balancer may still send some.
+            let how = if standing == Standing::Left { Stop::Orderly } else { Stop::Quick };
             if standing == Standing::Left && may_be_balanced {
                 let lingering = tokio::time::sleep(HTTP_LINGER);
                 if until_stopped(lingering, service, signals, &AuditLog::default()).await.is_none() {
@@ -246,7 +248,7 @@ async fn watch_over(
                 }
             }
             // The port is needed again if the process stays.
-            http.stop(Stop::Quick).await;
+            http.stop(how).await;
             let awaits_disks = shards.ending() == Some(Ending::AwaitDisks);
             return Ok(if awaits_disks { Ended::ToAwaitDisks } else { Ended::As(standing) });
         }
