@@ -66,7 +66,7 @@ fn an_invited_node_with_the_sections_of_a_member_replaces_a_lost_one() {
     up.run(&["apply", "--wait"]);
     until("all is well", || wanted(up.run(&["status"]), |it| it.contains("no problems")));
     until("n4 serves", || {
-        wanted(http_get(up.http_address(3), "/v1/tables/carts/keys/alice?r=all")?, |it| {
+        wanted(http_get(up.http_address(3), "/v1/tables/carts/keys/alice?r=3")?, |it| {
             it.body == "apples"
         })
     });
