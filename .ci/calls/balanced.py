@@ -20,8 +20,12 @@ CONFIG = Config(retries={"total_max_attempts": 1})
 class User:
     def __init__(self, port: int, size: int) -> None:
         session = boto3.Session("shop", os.environ["TOKEN"], region_name="us-east-1")
-        self.items = session.client("dynamodb", endpoint_url=f"https://127.0.0.1:{port}", config=CONFIG)
-        self.objects = session.client("s3", endpoint_url=f"https://127.0.0.1:{port + 1}", config=CONFIG)
+        self.items = session.client(
+            "dynamodb", endpoint_url=f"https://127.0.0.1:{port}", config=CONFIG
+        )
+        self.objects = session.client(
+            "s3", endpoint_url=f"https://127.0.0.1:{port + 1}", config=CONFIG
+        )
         self.key = f"a b//{port}+{size}"
         self.size = size
 
@@ -40,7 +44,9 @@ class User:
             assert counted["Attributes"]["n"] == {"N": str(rounds)}, (counted, rounds)
             body = os.urandom(self.size)
             metadata = {f"a.{number}": "1" for number in range(60)}
-            self.objects.put_object(Bucket=BUCKET, Key=self.key, Body=body, Metadata=metadata)
+            self.objects.put_object(
+                Bucket=BUCKET, Key=self.key, Body=body, Metadata=metadata
+            )
             read = self.objects.get_object(Bucket=BUCKET, Key=self.key)
             assert read["Body"].read() == body and read["Metadata"] == metadata, read
             time.sleep(0.05)
@@ -50,7 +56,9 @@ class User:
 
 def main() -> None:
     running = Path(sys.argv[1])
-    users = [User(int(port), size) for port in sys.argv[2:] for size in (100, 2_500_000)]
+    users = [
+        User(int(port), size) for port in sys.argv[2:] for size in (100, 2_500_000)
+    ]
     users[0].objects.create_bucket(Bucket=BUCKET)
     users[0].items.create_table(
         TableName=NAME,
@@ -60,7 +68,11 @@ def main() -> None:
     )
     running.touch()
     with ThreadPoolExecutor(len(users)) as pool:
-        print("none of", sum(pool.map(lambda user: user.work(running), users)), "requests has failed")
+        print(
+            "none of",
+            sum(pool.map(lambda user: user.work(running), users)),
+            "requests has failed",
+        )
 
 
 main()
