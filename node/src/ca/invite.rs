@@ -179,7 +179,7 @@ mod tests {
         );
         let elsewhere = steps("10.0.0.4:7104");
         assert!(
-            elsewhere.starts_with("copy my n4 to the host of n4, and run in the copy: "),
+            elsewhere.contains("\ncopy my n4 to the host of n4, and run in the copy: "),
             "{elsewhere}"
         );
     }

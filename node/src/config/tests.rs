@@ -359,7 +359,8 @@ fn data_for_other_hosts_needs_https_and_authentication() {
         "[http]\nlisten = \"192.0.2.1:80\"\npage = true",
         "line 30: http.listen: 192.0.2.1:80 is reached from other hosts, and with http.page = true \
          whoever reaches it sees the cluster, and some of its keys: set http.certificate and http.key, \
-         and http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1",
+         and http.require_token, http.client_authority or http.token_file, or listen on 127.0.0.1; \
+         behind a proxy that ends TLS, set http.plain_from_proxies",
     );
 }
 

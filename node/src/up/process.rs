@@ -14,6 +14,8 @@ use super::error::failed;
 use super::prepare::is_of_one_node;
 use super::{PreparedNode, UpError, distance};
 
+/// How long after SIGINT a node also gets SIGTERM. That changes nothing for one that is stopping.
+const INTERRUPT_WAIT: Duration = Duration::from_millis(250);
 /// Size of a log, in bytes, above which the next start renames the log and begins a new one.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 /// Maximum size of the end of a log that an error shows, in bytes and in lines.
@@ -129,7 +131,13 @@ async fn run(
                 match order {
                     Order::Run => {}
                     Order::Reload => signal(&child, Signal::HUP),
-                    Order::Terminate => signal(&child, Signal::INT),
+                    Order::Terminate => {
+                        signal(&child, Signal::INT);
+                        // In the background of a script, a process ignores SIGINT until it has its own handler.
+                        if tokio::time::timeout(INTERRUPT_WAIT, child.wait()).await.is_err() {
+                            signal(&child, Signal::TERM);
+                        }
+                    }
                     Order::Kill => child.start_kill()?,
                 }
             }
