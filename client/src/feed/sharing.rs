@@ -50,7 +50,9 @@ impl SharedReads {
             requests.running.retain(|_, running| running.upgrade().is_some());
             requests.sweep_count = (2 * requests.running.len()).max(SWEEP_COUNT_MIN);
         }
-        let running = read(ReadLane { filter: None, ..request }).shared();
+        // The end of a wait wakes all watches. If all lanes ended theirs together, thousands of idle watches would delay other requests.
+        let wait_ms = request.wait_ms - request.wait_ms / 64 * u32::from(lane.0 % 16);
+        let running = read(ReadLane { filter: None, wait_ms, ..request }).shared();
         requests.running.extend(running.downgrade().map(|weak| (key, weak)));
         running.boxed()
     }
