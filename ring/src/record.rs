@@ -113,7 +113,7 @@ impl ClusterRecord {
         self.extension.as_ref().map_or(0, |it| it.version.max(Extension::SINCE))
     }
 
-    /// Raises [`ClusterRecord::version`]. Nodes of earlier versions can follow the record no longer.
+    /// Raises [`ClusterRecord::version`]. Nodes with an older protocol cannot be members afterwards.
     pub fn require_version(&mut self, version: u16) {
         if version >= Extension::SINCE && version > self.version() {
             self.extension.get_or_insert_default().version =

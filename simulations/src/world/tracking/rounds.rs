@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// Observes the states of a lane that the stores hold now. Repair may have given one a majority, of which no coordinator knows yet.
+    /// Reads a lane's states from the stores. Repair can copy a state to a majority before any coordinator reports it.
     pub(in crate::world) fn observe_lane(&mut self, cluster: &SimulatedCluster, read: &ReadLane) {
         let record = self.newest_record();
         let Some(tracking) =

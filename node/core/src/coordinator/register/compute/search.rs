@@ -8,8 +8,8 @@ use super::super::calls::Proof;
 use super::{Action, Basis, Outcome, RegisterTask, Verdict, WaitingRequest, sibling, stamped};
 
 impl Basis<'_> {
-    /// The outcome of a request whose change is a part of the latest state already, or may be. `None` if the request is
-    /// to be carried out now.
+    /// Looks for an earlier attempt of a request. Returns the outcome if that attempt was made or may have been, and `None` if
+    /// this round must carry out the request.
     pub(super) fn search(
         &self,
         waiting: &WaitingRequest,
