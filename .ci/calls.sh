@@ -7,8 +7,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 program="${1:?name the program quoit}"
-# The short form has no time for the 60 s that nginx waits by default.
-timeout=3
+# The short form has no time for the 60 s that nginx waits by default. But a healthy node may take 5 s while another one is silent. If
+# nginx gave up earlier, it would take all nodes for dead.
+timeout=7
 faults=(n1:TERM n2:KILL n3:10)
 [ "${2:-}" != --long ] || { timeout=60; faults=(n{1,2,3}:{TERM,KILL,10,70}); }
 
@@ -59,6 +60,6 @@ done
 # The last node finds old requests in its sockets meanwhile.
 sleep 5
 touch "$scratch/stop"
-for load in "${loads[@]}"; do wait "$load"; done
+for load in "${loads[@]}"; do wait "$load" || { grep -v 'no live upstreams' "$scratch/nginx.log" | tail -n 20; exit 1; }; done
 repeated="$(grep -c 'attempt=2' "$scratch/attempts.log")" || { echo "no call was repeated, so this run shows nothing"; exit 1; }
 echo "$(wc -l <"$scratch/attempts.log") requests; $repeated calls were repeated"
