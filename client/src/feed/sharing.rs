@@ -6,11 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, WeakShared};
-use quoit_protocol::feed::{LanePosition, ReadLane};
+use quoit_protocol::feed::{LaneOutcome, LanePosition, ReadLane};
 use quoit_ring::TableId;
 use quoit_ring::tracking::{FeedId, Lane};
 
 use super::watch::PageResult;
+use crate::ReadError;
+use crate::runtime::Runtime;
 
 /// Number of remembered requests from which on those that have ended are removed.
 const SWEEP_COUNT_MIN: usize = 64;
@@ -36,7 +38,8 @@ impl SharedReads {
         &self,
         lane: Lane,
         request: ReadLane,
-        read: impl FnOnce(ReadLane) -> BoxFuture<'static, PageResult>,
+        runtime: &Arc<dyn Runtime>,
+        read: impl Fn(ReadLane) -> BoxFuture<'static, PageResult> + Send + 'static,
     ) -> BoxFuture<'static, PageResult> {
         let key = (request.head.table, request.feed, lane, request.from);
         let mut requests = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -50,9 +53,17 @@ impl SharedReads {
             requests.running.retain(|_, running| running.upgrade().is_some());
             requests.sweep_count = (2 * requests.running.len()).max(SWEEP_COUNT_MIN);
         }
-        // The end of a wait wakes all watches. If all lanes ended theirs together, thousands of idle watches would delay other requests.
-        let wait_ms = request.wait_ms - request.wait_ms / 64 * u32::from(lane.0 % 16);
-        let running = read(ReadLane { filter: None, wait_ms, ..request }).shared();
+        // A task repeats the waits that bring nothing. If their ends woke thousands of idle watches, other requests would be delayed.
+        let task = runtime.begin(async move {
+            loop {
+                match read(ReadLane { filter: None, ..request.clone() }).await {
+                    Ok(page) if page.outcome == LaneOutcome::Open && page.next == page.first => {}
+                    news => return news,
+                }
+            }
+        });
+        let running =
+            task.map(|page| page.unwrap_or(Err(ReadError::Closed.into()))).boxed().shared();
         requests.running.extend(running.downgrade().map(|weak| (key, weak)));
         running.boxed()
     }
@@ -61,5 +72,36 @@ impl SharedReads {
 impl fmt::Debug for SharedReads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SharedReads").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use quoit_protocol::feed::LanePage;
+    use quoit_ring::{Epoch, HybridTime};
+
+    use super::*;
+    use crate::runtime::Tokio;
+
+    #[tokio::test]
+    async fn waits_that_bring_nothing_wake_no_watch() {
+        let reads = AtomicU64::new(1);
+        let read = move |_| {
+            let next = reads.fetch_add(1, Ordering::Relaxed) / 10;
+            let (time, epoch, outcome) = (HybridTime::ZERO, Epoch(1), LaneOutcome::Open);
+            let page = LanePage { time, epoch, first: 0, next, end: next, events: vec![], outcome };
+            tokio::task::yield_now().map(|()| Ok(Arc::new(page))).boxed()
+        };
+        let request = ReadLane::new(TableId(1), FeedId(1), Lane(0), LanePosition::Number(0));
+        let runtime: Arc<dyn Runtime> = Arc::new(Tokio::start());
+        let mut page = SharedReads::default().read(Lane(0), request, &runtime, read);
+        let mut polls = 0;
+        let page = std::future::poll_fn(|context| {
+            polls += 1;
+            page.poll_unpin(context)
+        });
+        assert_eq!((page.await.unwrap().next, polls), (1, 2));
     }
 }

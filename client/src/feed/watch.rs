@@ -109,11 +109,12 @@ impl Watch {
 
     fn read(&self, lane: Lane, request: ReadLane) -> BoxFuture<'static, PageResult> {
         let (table, patience) = (self.table.clone(), self.patience);
-        let read = |request| {
+        let read = move |request| {
+            let table = table.clone();
             async move { table.lane_page_patiently(request, patience).await.map(Arc::new) }.boxed()
         };
         match &self.shared {
-            Some(shared) => shared.read(lane, request, read),
+            Some(shared) => shared.read(lane, request, &self.table.driver.runtime, read),
             None => read(request),
         }
     }
