@@ -28,6 +28,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, TableId, Token, VnodeCount, VnodeIndex};
 
 pub(crate) use self::calls::CallEntry;
+pub(crate) use self::derived::garbage_lists;
 pub use self::derived::{due_lists, due_prefix, rows_prefix};
 use crate::version::{Actor, Dot};
 

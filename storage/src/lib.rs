@@ -17,6 +17,7 @@ pub mod digest;
 pub mod disk;
 pub mod engine;
 pub mod file_list;
+pub mod journal;
 pub mod layout;
 pub mod log;
 pub mod prefetch;

@@ -101,7 +101,9 @@ pub use calls::{CALL_SECONDS, CallFence, Receipts};
 pub use checkpoint::CHECKPOINT_FILE;
 pub use cleanup::{Cleaned, CleanupPosition, Unwanted};
 pub use collect::Collectible;
-pub use compare::{Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown};
+pub use compare::{
+    ChangeSearch, KeySpan, Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown,
+};
 pub use distrust::{Distrust, PlacementSet};
 pub use due::{DueKey, DueKeys, DueSearch};
 pub use flags::{FlagChange, FlagState};

@@ -68,6 +68,8 @@ pub struct CoreConfig {
     pub repair_bytes_per_second: u64,
     /// Maximum rate of exchanges while clients are active.
     pub repair_busy_bytes_per_second: u64,
+    /// Size of the rows of a repair that the writer merges at a time while clients write.
+    pub slice_bytes: usize,
     /// Minimum size of a refill whose rate is kept, for the whole node. Smaller ones mostly wait.
     pub measured_refill_bytes_min: u64,
     /// Background work gets less time while more than one in a hundred requests of clients wait longer than this.
@@ -133,6 +135,7 @@ impl CoreConfig {
             clock_offset_ms_max: 300_000,
             write_ids_max: 65_536,
             repair_interval_ms: 60_000,
+            slice_bytes: 256 << 10,
             repair_bytes_per_second: 256 << 20,
             repair_busy_bytes_per_second: 1 << 20,
             measured_refill_bytes_min: 1 << 30,

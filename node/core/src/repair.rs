@@ -26,3 +26,4 @@ pub(crate) mod messages;
 pub(crate) mod recovery;
 pub(crate) mod scrub;
 pub(crate) mod settle;
+mod window;

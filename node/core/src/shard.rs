@@ -162,7 +162,7 @@ impl Shard {
             mark_ids: Random::new(repair.draw()),
 
             clock: HybridClock::recover(recovered.lease),
-            pending: Pending::default(),
+            pending: Pending::new(config.slice_bytes),
             watches: Watches::default(),
             due: DueJob::default(),
             synced_tables: Default::default(),

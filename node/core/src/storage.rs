@@ -11,12 +11,13 @@ use std::ops::Range as Span;
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId, Token, VnodeIndex};
 use quoit_storage::engine::Direction;
+use quoit_storage::journal::LeafChanges;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    CallFence, Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch, FallbackWrite,
-    FlagChange, FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation, MutationOutcome,
-    PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation, Root,
-    RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
+    CallFence, ChangeSearch, Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch,
+    FallbackWrite, FlagChange, FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation,
+    MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation,
+    Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
 };
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
@@ -258,6 +259,8 @@ pub enum StorageRequest {
         /// Index and the peer's hash of each node.
         theirs: Vec<(u32, u64)>,
     },
+    /// List the latest changes in some leaves. Answered by [`StorageAnswer::Changes`].
+    Changes(ChangeSearch),
     /// List the keys of a range with a digest of each. Answered by [`StorageAnswer::Surveyed`].
     Survey {
         /// The range.
@@ -394,6 +397,8 @@ pub struct TreeLevel {
     pub floor: HybridTime,
     /// Depth in the tree; 0 is the root.
     pub depth: u8,
+    /// Whether the comparison is for a move, which repeats it until little differs.
+    pub is_moving: bool,
 }
 
 /// An answer of the storage worker.
@@ -449,6 +454,8 @@ pub enum StorageAnswer {
     Nodes(Option<Vec<u64>>),
     /// Indices of the nodes whose hashes differ; `None` if the tree has no such nodes.
     NodesCompared(Option<Vec<u32>>),
+    /// Leaves with their latest changes, and whether earlier changes were left out.
+    Changes(Vec<LeafChanges>, bool),
     /// The keys of the range and their digests.
     Surveyed(Survey),
     /// The differences in the range.
@@ -522,6 +529,7 @@ impl StorageRequest {
             | Self::CompareRoots { .. }
             | Self::Nodes { .. }
             | Self::CompareNodes { .. }
+            | Self::Changes(_)
             | Self::ExtendLease { .. }
             | Self::BeginEra
             | Self::Distrust { .. }

@@ -17,6 +17,7 @@ pub(crate) mod own_requests;
 pub(crate) mod rebuilds;
 pub(crate) mod relays;
 pub(crate) mod silences;
+pub(crate) mod slices;
 pub(crate) mod storage_queue;
 pub(crate) mod throttles;
 

@@ -3,6 +3,7 @@
 //! ```text
 //! a row of a local index: u64 token    | u32 2^32 - 2 | u16 0 | u32 table | u32 index | the row's bytes
 //! a place on a due list:  u64 2^64 - 1 | u32 2^32 - 2 | u16 1 | u32 table | u64 due time | stored key
+//! a place on a garbage list: a row of index 0 with the first token of the key's leaf, and the bytes u64 time | stored key
 //! ```
 //! A row has the token of its item, so both are in one virtual node. It has no room for the partition key: the entry's value
 //! names the item. The due lists follow all keys, and precede the data for other nodes.
@@ -13,12 +14,15 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{HybridTime, TableId, Token};
 
 use super::{DERIVED, FIXED_BYTES, StoredKey};
+use crate::digest::{first_token, leaf_of};
 use crate::version::IndexRow;
 
 /// Marks a row, in the place of the length.
 const ROW: u16 = 0;
 /// Marks a place on a due list, in the place of the length.
 const DUE: u16 = 1;
+/// Marks a garbage list, in the place of the index. Earlier releases take its entries for surplus rows, and remove them.
+const GARBAGE: TableId = TableId(0);
 /// Size of a row's key before the row's bytes.
 const ROWS_PREFIX_BYTES: usize = FIXED_BYTES + 8;
 
@@ -39,7 +43,20 @@ impl StoredKey {
         u16::try_from(bytes.len()).is_ok().then(|| Self::of(bytes.into()))
     }
 
-    /// Whether this is the stored key of a row of a local index, or of a place on a due list.
+    /// The stored key of this key's place on the garbage list of its leaf and table, for pairs that a floor of `time` lets go.
+    pub(crate) fn garbage_at(&self, time: HybridTime) -> Option<Self> {
+        let prefix = rows_prefix(first_token(leaf_of(self.token)), self.table(), GARBAGE);
+        let bytes = [&prefix[..], &time.0.to_be_bytes(), &self.bytes].concat();
+        u16::try_from(bytes.len()).is_ok().then(|| Self::of(bytes.into()))
+    }
+
+    /// The time and the key of a place on a garbage list; `None` for any other stored key.
+    pub fn garbage_key(&self) -> Option<(HybridTime, Self)> {
+        let (_, mut row) = self.index_row().filter(|(_, row)| row.index == GARBAGE)?;
+        Some((HybridTime(row.sort.try_get_u64().ok()?), Self::from_plain_bytes(row.sort)?))
+    }
+
+    /// Whether this is the stored key of a row of a local index, or of a place on a list.
     pub fn is_derived(&self) -> bool {
         self.table().0 == DERIVED
     }
@@ -71,6 +88,13 @@ pub fn rows_prefix(token: Token, table: TableId, index: TableId) -> Bytes {
     put_prefix(token, ROW, table, &mut bytes);
     bytes.put_u32(index.0);
     bytes.freeze()
+}
+
+/// The range of a leaf's garbage lists, from that of this table on.
+pub(crate) fn garbage_lists(leaf: usize, first: TableId) -> Range<Bytes> {
+    let [from, to] =
+        [first, TableId(u32::MAX)].map(|it| rows_prefix(first_token(leaf), it, GARBAGE));
+    from..to
 }
 
 /// The prefix of a table's due list.

@@ -1,17 +1,22 @@
 //! Garbage collection: finds the keys with tombstones and expired values up to the floor.
 //!
-//! The digests know which leaves have such pairs, and how many, so no other leaf is read. The search runs in steps of
-//! limited size, between the writer's batches. The caller then sends [`Change::Collect`](super::Change::Collect) for
-//! each key, in order with all other mutations.
+//! The digests know which leaves have such pairs, and how many. Each leaf has a **garbage list** for each table, which names their keys
+//! in the order of their times (see `derived`). Only if the lists have fewer pairs than the digests, the leaf is read: after damage, and
+//! for data of earlier releases that the scrub has not listed yet.
+//!
+//! The search runs in steps of limited size, between the writer's batches. The caller then sends
+//! [`Change::Collect`](super::Change::Collect) for each key, in order with all other mutations.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, Placement, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::{Distrust, Writer};
 use crate::codec;
 use crate::digest::{leaf_of, leaves_of};
 use crate::engine::EngineError;
-use crate::layout::{StoredKey, end_of_keys, leaf_range};
+use crate::layout::{StoredKey, end_of_keys, garbage_lists, leaf_range, table_of};
 use crate::stored::Stored;
 
 /// Maximum number of entries that a step reads.
@@ -22,7 +27,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// Keys to be garbage-collected.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Collectible {
-    /// The keys, ascending, each with its table's placement.
+    /// The keys, each with its table's placement.
     pub keys: Vec<(StoredKey, Placement)>,
     /// Where the next step continues; `None` at the end of the virtual node.
     pub next: Option<Bytes>,
@@ -73,12 +78,51 @@ impl Writer {
                 continue;
             }
             let first = first.max(Bytes::copy_from_slice(from));
-            self.search_leaf(leaf, first, end, pairs, &mut step)?;
+            let spent = (step.entries, step.bytes);
+            if self.search_lists(leaf, &first, pairs, &mut step).is_none() {
+                // Otherwise the step might end where it has begun.
+                (step.entries, step.bytes) = spent;
+                self.search_leaf(leaf, first, end, pairs, &mut step)?;
+            }
             if step.found.next.is_some() {
                 break;
             }
         }
         Ok(step.found)
+    }
+
+    /// Takes keys from the garbage lists of a leaf until all its `pairs` are found or the step ends. If the lists end earlier or cannot
+    /// be read, takes nothing and returns `None`.
+    fn search_lists(&self, leaf: usize, first: &Bytes, pairs: u64, step: &mut Step) -> Option<()> {
+        let lists = garbage_lists(leaf, TableId(0));
+        let (mut seek, mut left) = (Some(lists.start.max(first.clone())), pairs);
+        let mut keys = BTreeMap::new();
+        while left > 0 && step.found.next.is_none() {
+            self.engine.scan(&seek.take()?, Some(&lists.end), &mut |entry| {
+                let Ok((at, _)) = entry else { return false };
+                if step.is_over() || step.found.keys.len() + keys.len() >= step.keys_max {
+                    step.found.next = Some(at);
+                    return false;
+                }
+                step.entries += 1;
+                let listed = StoredKey::from_bytes(at.clone()).ok().and_then(|at| at.garbage_key());
+                let Some((_, key)) = listed.filter(|(time, _)| *time <= step.floor) else {
+                    // The rest of this table's list is later still.
+                    seek = table_of(&at).map(|it| garbage_lists(leaf, TableId(it.0 + 1)).start);
+                    return false;
+                };
+                let sealed = self.engine.get(key.bytes()).ok().flatten().unwrap_or_default();
+                step.bytes += sealed.len();
+                if let Some((key, placement, count)) = step.collectible(key.into_bytes(), &sealed)
+                    && keys.insert(key, placement).is_none()
+                {
+                    left = left.saturating_sub(count);
+                }
+                left > 0
+            });
+        }
+        step.found.keys.extend(keys);
+        Some(())
     }
 
     /// Searches a leaf until all its `pairs` to collect are found or the step ends.

@@ -1,5 +1,5 @@
-//! Comparison of two replicas, for anti-entropy: the roots of their Merkle trees, then the nodes, then the keys of the
-//! leaves that differ.
+//! Comparison of two replicas, for anti-entropy: the roots of their Merkle trees, then the nodes, then the latest changes
+//! of the leaves that differ ([`crate::journal`]), and then keys.
 //!
 //! The writer owns the digests, so it answers requests about trees. Readers go through ranges of keys. Each step has a
 //! limited size and needs no state of earlier steps, so a peer may stop at any point.
@@ -12,7 +12,9 @@ use super::scan::after_damage;
 use super::trust::Trust;
 use super::{Reader, Writer};
 use crate::codec;
-use crate::digest::{item_digest, mark_digest};
+use crate::digest::{item_digest, leaves_of, mark_digest};
+use crate::engine::Visit;
+use crate::journal::LeafChanges;
 use crate::layout::{StoredKey, end_of_keys};
 use crate::stored::Stored;
 use crate::trees::TreeHash;
@@ -58,6 +60,26 @@ pub struct Range {
     pub from: Bytes,
     /// The end (excluded).
     pub to: Option<Bytes>,
+    /// If there are any, only the keys of these ascending parts belong to the range.
+    pub parts: Vec<KeySpan>,
+}
+
+/// The bytes of a first key (included), and an end (excluded).
+pub type KeySpan = (Bytes, Option<Bytes>);
+
+/// A question for the latest changes in some leaves of a virtual node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChangeSearch {
+    /// The virtual node.
+    pub vnode: VnodeIndex,
+    /// Only tables with this placement count.
+    pub placement: Placement,
+    /// The floor under which the leaves are computed.
+    pub floor: HybridTime,
+    /// The leaves, ascending. The first one of the virtual node is 0.
+    pub leaves: Vec<u32>,
+    /// Approximate maximum size of all changes.
+    pub bytes_max: usize,
 }
 
 /// The keys that a replica holds in a range.
@@ -163,6 +185,21 @@ impl Writer {
     ) -> Option<Vec<TreeHash>> {
         let of = (placement, vnode);
         self.trees.hashes(&self.digests, self.options.vnodes, of, floor, depth, indices)
+    }
+
+    /// The leaves of a search with their latest changes, and whether earlier changes were left out.
+    pub fn changes(&self, search: &ChangeSearch) -> (Vec<LeafChanges>, bool) {
+        let all = leaves_of(self.options.vnodes, search.vnode);
+        let leaves: Vec<usize> = search.leaves.iter().map(|it| all.start + *it as usize).collect();
+        let (changes, has_more) = self.journal.latest(search.placement, &leaves, search.bytes_max);
+        let digests =
+            leaves.iter().map(|it| self.digests.leaf(search.placement, *it, search.floor));
+        (digests.zip(changes).collect(), has_more)
+    }
+
+    /// Remembers more changes of a virtual node than of others, because it is being moved.
+    pub fn expect_move(&mut self, vnode: VnodeIndex) {
+        self.journal.prefer(leaves_of(self.options.vnodes, vnode));
     }
 
     fn root(&mut self, placement: Placement, vnode: VnodeIndex, floor: HybridTime) -> TreeHash {
@@ -319,28 +356,41 @@ impl Reader {
         range: &Range,
         mut visit: impl FnMut(Entry) -> bool,
     ) -> (Option<Bytes>, bool) {
-        let (mut until, mut failed_after, mut entries) = (None, None, 0);
-        let mut last = range.from.clone();
-        self.engine.scan(&range.from, end_of_keys(range.to.as_deref()), &mut |entry| {
-            let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
-                failed_after = Some(last.clone());
-                return false;
-            };
-            entries += 1;
-            last.clone_from(&bytes);
-            let entry = Entry::open(bytes.clone(), &sealed, range);
-            if entries > ENTRIES_MAX || entry.is_some_and(|entry| !visit(entry)) {
-                until = Some(bytes);
-                return false;
+        let whole = [(range.from.clone(), range.to.clone())];
+        let (mut until, mut has_failed, mut entries) = (None, false, 0);
+        for (from, to) in if range.parts.is_empty() { &whole } else { &range.parts[..] } {
+            let (from, to) = (from.max(&range.from), to.iter().chain(&range.to).min());
+            let mut last = from.clone();
+            self.read_span(from, to, &mut |entry| {
+                let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
+                    has_failed = true;
+                    return false;
+                };
+                entries += 1;
+                last.clone_from(&bytes);
+                let entry = Entry::open(bytes.clone(), &sealed, range);
+                if entries > ENTRIES_MAX || entry.is_some_and(|entry| !visit(entry)) {
+                    until = Some(bytes);
+                }
+                until.is_none()
+            });
+            if has_failed {
+                until = after_damage(&last).filter(|it| range.to.as_ref().is_none_or(|to| it < to));
             }
-            true
-        });
-        if let Some(last) = failed_after {
-            let next = after_damage(&last);
-            until = next.filter(|next| range.to.as_ref().is_none_or(|to| next < to));
-            return (until, true);
+            if has_failed || until.is_some() {
+                break;
+            }
         }
-        (until, false)
+        (until, has_failed)
+    }
+
+    /// A scan reads a block of each run. So the span of a single key is read by a get, which has the filters.
+    fn read_span(&self, from: &Bytes, to: Option<&Bytes>, visit: &mut Visit<'_>) {
+        if to.is_none_or(|to| to.strip_suffix(&[0]) != Some(from)) {
+            self.engine.scan(from, end_of_keys(to.map(|to| &to[..])), visit);
+        } else if let Some(value) = self.engine.get(from).transpose() {
+            visit(value.map(|value| (from.clone(), value)));
+        }
     }
 
     /// Adds the out-of-line values to a set. If a writer has replaced the set since it was read, returns the new one, or

@@ -1,5 +1,6 @@
-//! The entries that the store derives from a key's set: the key's place on the due list (`due`), and its rows of local indexes
-//! (`rows`). Digests, exchanges, pages and snapshots ignore these entries, because every replica derives its own.
+//! The entries that the store derives from a key's set: the key's places on the due list (`due`) and on the garbage list
+//! (`collect`), and its rows of local indexes (`rows`).
+//! Digests, exchanges, pages and snapshots ignore these entries, because every replica derives its own.
 //!
 //! Invariant: **no derived entry is missing.** A batch has the new entries before the set, and the removals of the old ones after
 //! it, so a crash that cuts the batch leaves only surplus entries. These do no harm: each is compared with its key before it has
@@ -56,6 +57,7 @@ pub(super) fn entries_of(
 ) -> BTreeSet<StoredKey> {
     let mut entries = BTreeSet::new();
     entries.extend(flag.map(|flag| key.due_at(flag.due())));
+    entries.extend(set.versions().iter().filter_map(|it| key.garbage_at(it.collectible_from()?)));
     for extension in set.versions().iter().filter_map(|it| it.extension.as_deref()) {
         entries.extend(extension.due.map(|due| key.due_at(due)));
         entries.extend(extension.all_rows().filter_map(|row| key.row_key(row)));
@@ -63,7 +65,7 @@ pub(super) fn entries_of(
     entries
 }
 
-/// Whether any entry follows from a key's set and its flag.
+/// Whether any entry that must not be missing follows from a key's set and its flag. The garbage collection can do without its list.
 pub(super) fn has_entries(set: &SiblingSet, flag: Option<Flag>) -> bool {
     let derives = |it: &Version| it.extension.as_ref().is_some_and(|it| it.has_derived_entries());
     flag.is_some() || set.versions().iter().any(derives)
@@ -162,7 +164,11 @@ impl Writer {
         set: &SiblingSet,
         flag: Option<Flag>,
     ) -> BTreeSet<StoredKey> {
-        if !has_entries(set, flag) && !has_entries(&before.set, before.flag) {
+        let is_plain = |set: &SiblingSet, flag| {
+            !has_entries(set, flag)
+                && set.versions().iter().all(|it| it.collectible_from().is_none())
+        };
+        if is_plain(set, flag) && is_plain(&before.set, before.flag) {
             return BTreeSet::new();
         }
         let mut outdated = entries_of(key, &before.set, before.flag);

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, Placement};
 
+use crate::codec;
 use crate::layout::StoredKey;
-use crate::version::{Dot, OutOfLineValue, SiblingSet, Version, VersionVector};
+use crate::version::{Content, Dot, OutOfLineValue, SiblingSet, Version, VersionVector};
 
 /// The reason of [`MutationOutcome::Refused`] if the tables cannot be read now. This says nothing about the key.
 pub(super) const UNREADABLE: &str = "the tables cannot be read";
@@ -92,4 +93,25 @@ pub enum MutationOutcome {
     /// The tables cannot be read or do not keep up, or a disk error has stopped the store. Nothing changed. Try again
     /// later.
     Refused(&'static str),
+}
+
+impl Mutation {
+    /// The size of the values that the mutation brings.
+    pub fn value_bytes(&self) -> usize {
+        let out_of_line: usize = self.values.iter().map(|value| value.bytes.len()).sum();
+        let inline = match &self.change {
+            Change::Write { version: Version { content, .. }, .. } => match content {
+                Content::Value { bytes, .. } => bytes.len(),
+                Content::OutOfLine { .. } | Content::Tombstone => 0,
+            },
+            Change::Merge { set, .. } => codec::encoded_bytes(set),
+            Change::Collect
+            | Change::Drop
+            | Change::DropDamaged
+            | Change::Relabel
+            | Change::KeepValues
+            | Change::DropValue(_) => 0,
+        };
+        inline + out_of_line
+    }
 }

@@ -95,6 +95,7 @@ pub fn open(
         vnodes: checkpoint.vnodes,
         digests: checkpoint.digests,
         trees: Trees::default(),
+        journal: found.journal,
         recount_due: false,
         batch: Batch::default(),
         record_block: BytesMut::new(),

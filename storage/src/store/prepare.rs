@@ -24,6 +24,7 @@ use super::{Change, Mutation, MutationOutcome};
 use crate::codec;
 use crate::digest;
 use crate::engine::{EngineError, Pressure};
+use crate::journal::Note;
 use crate::layout::StoredKey;
 use crate::stored::{Era, Flag, Standing};
 use crate::version::{Dot, Older, OutOfLineValue, SiblingSet, Version, VersionVector};
@@ -476,6 +477,8 @@ impl Writer {
         let receipts = is_vote.then(|| self.put_receipts(&set, before.set.ballot())).flatten();
         let change = DigestChange { delta, over_damage: before.is_damaged, former: None, receipts };
         let label = before.label.unwrap_or(placement);
+        let note = Note::of(&key, label, &set, &change.delta, self.vnodes.floor_of(key.token()));
+        self.batch.notes.extend(note.map(|note| (key.clone(), note)));
         // A merge that does not complete the key keeps the old era. The key then becomes complete together with its
         // virtual node, once enough other replicas have been merged in.
         let era = if completes { self.pending_vnodes().era() } else { before.era };

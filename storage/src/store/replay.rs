@@ -23,6 +23,7 @@ use super::report::{OpenError, StoreReport};
 use super::scan::{ERAS_BEHIND_DAMAGE, scan};
 use crate::disk::Disk;
 use crate::engine::{Change, Engine, EngineError, Mask, Pressure, Sequence};
+use crate::journal::{Journal, Note};
 use crate::layout::{HintKind, StoredKey};
 use crate::log::{LogOptions, Lost, RecoveredEntry, Recovery, Tail};
 use crate::small_file::{SmallFile, SmallFileError};
@@ -50,6 +51,7 @@ pub(super) struct Replay<'a> {
     had_checkpoint: bool,
     /// The loaded checkpoint, with the effects of all records so far.
     checkpoint: Checkpoint,
+    journal: Journal,
     /// Keys whose last record is damaged, with their placements.
     incomplete: BTreeMap<StoredKey, Placement>,
     /// Out-of-line values whose last record is damaged, with their placements.
@@ -72,6 +74,7 @@ pub(super) struct Replay<'a> {
 pub(super) struct Replayed {
     /// The state of the store after the last record.
     pub(super) checkpoint: Checkpoint,
+    pub(super) journal: Journal,
     /// Keys that lost writes, with their placements.
     pub(super) incomplete: BTreeMap<StoredKey, Placement>,
     /// The last lease is lost. That in the checkpoint is an earlier one.
@@ -101,6 +104,7 @@ impl<'a> Replay<'a> {
             tables_lost: tables_lost.is_some(),
             had_checkpoint: true,
             checkpoint: Checkpoint::new(options.vnodes),
+            journal: Journal::new(options.memory_bytes_max),
             incomplete: BTreeMap::new(),
             lost_values: BTreeMap::new(),
             lost_rows: BTreeSet::new(),
@@ -220,10 +224,15 @@ impl<'a> Replay<'a> {
                 }
                 // A record has the key's whole set, so it repairs the damage of earlier records.
                 self.incomplete.remove(&key);
-                let receipts = change.receipts.and_then(|receipting| {
-                    Some(receipting.entries(&Held::open(&key, sealed.as_ref()?)?.set).collect())
-                });
-                let mut changes: Vec<Change> = receipts.unwrap_or_default();
+                let mut changes = Vec::new();
+                if let Some(Held { set, .. }) = sealed.as_ref().and_then(|it| Held::open(&key, it))
+                {
+                    change.receipts.into_iter().for_each(|it| changes.extend(it.entries(&set)));
+                    let floor = self.checkpoint.vnodes.floor_of(key.token());
+                    if let Some(note) = Note::of(&key, placement, &set, &change.delta, floor) {
+                        self.journal.add(&key, note);
+                    }
+                }
                 changes.push(Change { key: key.into_bytes(), value: sealed });
                 self.insert(changes, sequence);
             }
@@ -464,6 +473,7 @@ impl<'a> Replay<'a> {
         }
         Ok(Replayed {
             checkpoint: self.checkpoint,
+            journal: self.journal,
             incomplete: self.incomplete,
             is_lease_lost: self.is_lease_lost,
             must_derive,

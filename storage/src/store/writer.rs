@@ -27,6 +27,7 @@ use super::{Checkpoint, Shared, StoreOptions, Unwanted, lock};
 use crate::digest::{Count, Digests};
 use crate::disk::{Disk, is_full};
 use crate::engine::{self, Engine, Pressure, Sequence};
+use crate::journal::{Journal, Note};
 use crate::layout::StoredKey;
 use crate::log::{Log, LogError};
 use crate::small_file::{SmallFile, SmallFileError};
@@ -91,6 +92,7 @@ pub struct Writer {
     pub(super) options: StoreOptions,
     pub(super) digests: Digests,
     pub(super) trees: Trees,
+    pub(super) journal: Journal,
     /// The digests count pairs that were damaged and then overwritten. The next start computes them anew from the
     /// tables.
     pub(super) recount_due: bool,
@@ -133,6 +135,8 @@ pub(super) struct Batch {
     pub(super) entries: Vec<BatchEntry>,
     /// Changes of the tables that have no record of their own (see `calls`).
     pub(super) unlogged: Vec<engine::Change>,
+    /// The changes for the journal.
+    pub(super) notes: Vec<(StoredKey, Note)>,
     lease: Option<HybridTime>,
     /// Records about whole virtual nodes. They come first in the batch. So if a crash cuts off its end, the log has no
     /// key of an era without the beginning of that era.
@@ -479,6 +483,7 @@ impl Writer {
                 self.due_fronts.on_committed(&entry.key, entry.value.is_some());
             }
         }
+        batch.notes.iter().for_each(|(key, note)| self.journal.add(key, *note));
         self.heads.prefetch(batch.overlay.keys());
         for (key, held) in &batch.overlay {
             self.heads.replace(key, held.head());

@@ -71,6 +71,7 @@ struct State {
     flush_failures_left: u32,
     flushes_singly: bool,
     failed_scans: u64,
+    read_bytes: u64,
     room: Room,
     bookkeeping: Option<TableId>,
 }
@@ -155,6 +156,11 @@ impl TwinTables {
     /// The number of scans that have met damage.
     pub fn failed_scans(&self) -> u64 {
         lock(&self.state).failed_scans
+    }
+
+    /// The size of the entries that gets and scans have returned since the last call.
+    pub fn take_read_bytes(&self) -> u64 {
+        std::mem::take(&mut lock(&self.state).read_bytes)
     }
 
     /// Removes the unreadable entries, so that their keys look absent.
@@ -260,10 +266,13 @@ impl Default for TwinEngine {
 
 impl Engine for TwinEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let state = self.alive()?;
+        let mut state = self.alive()?;
         let layers = state.layers();
         match layers.iter().find_map(|layer| layer.get(key)) {
-            Some(Entry::Value(value)) => Ok(Some(value.clone())),
+            Some(Entry::Value(value)) => {
+                state.read_bytes += (key.len() + value.len()) as u64;
+                Ok(Some(value.clone()))
+            }
             Some(Entry::Removed) | None => Ok(None),
             Some(Entry::Damaged) => Err(damaged(key)),
         }
@@ -301,10 +310,14 @@ impl Engine for TwinEngine {
             .iter()
             .map(|layer| direction.walk(layer.range::<[u8], _>(bounds)).peekable())
             .collect();
+        let mut read_bytes = 0;
         while let Some((key, entry)) = next_newest(&mut sources, direction) {
             let goes_on = match entry {
                 _ if !(scope.has(key) || reads_shared && is_shared(key)) => true,
-                Entry::Value(value) => visit(Ok((key.clone(), value.clone()))),
+                Entry::Value(value) => {
+                    read_bytes += (key.len() + value.len()) as u64;
+                    visit(Ok((key.clone(), value.clone())))
+                }
                 Entry::Removed => true,
                 Entry::Damaged => {
                     lock(&self.state).failed_scans += 1;
@@ -313,9 +326,10 @@ impl Engine for TwinEngine {
                 }
             };
             if !goes_on {
-                return;
+                break;
             }
         }
+        lock(&self.state).read_bytes += read_bytes;
     }
 
     fn insert(&self, changes: Vec<Change>, sequence: Sequence) -> Result<(), EngineError> {

@@ -54,11 +54,8 @@ use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// Maximum number of virtual nodes that are being filled at a time.
-const FILLS_MAX: usize = 8;
-/// Maximum number of transfers with one owner. At this number, no further transfer begins to fill a virtual
-/// node.
-const FILLS_PER_PEER_MAX: usize = 2;
+/// Number of owners that the fills of this node keep busy at a time.
+const FILL_WINDOWS: usize = 2;
 /// Maximum number of virtual nodes for which an owner to copy from is looked for at a time.
 const TRIES_MAX: usize = 64;
 /// Virtual nodes enter together only if their last passes have copied at most this number of bytes in all. A virtual
@@ -306,11 +303,12 @@ impl Learner {
         for (_, vnode) in due.into_iter().take(TRIES_MAX) {
             let Some(progress) = self.moves.get_mut(&vnode) else { continue };
             let is_new = !progress.is_filling();
-            if is_new && filling >= FILLS_MAX {
+            let Some(id) = progress.next_fill(record, transfers, turn) else { continue };
+            let count_max = transfers.count_max(id.peer, turn);
+            if is_new && filling >= FILL_WINDOWS * count_max {
                 break;
             }
-            let Some(id) = progress.next_fill(record, transfers, turn) else { continue };
-            if transfers.count_with(id.peer) < FILLS_PER_PEER_MAX {
+            if transfers.count_with(id.peer) < count_max {
                 progress.on_fill_begun(record, id.peer);
                 transfers.begin(id, Purpose::Fill, progress.running.configuration, turn);
                 filling += usize::from(is_new);

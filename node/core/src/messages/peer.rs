@@ -31,9 +31,9 @@ pub use crate::messages::sweeps::{
 };
 pub use crate::messages::tasks::{Offer, PeerTask, TaskDone};
 pub use crate::repair::messages::{
-    AskPromise, CheckFragment, CompareNodes, CompareRoots, DifferingRoots, HandOver, NodesCompared,
-    Promised, Push, Pushed, RangeDifferences, Reconcile, Reconciled, RepairHead, RepairRow,
-    RootsCompared, Settle,
+    AskPromise, ChangesListed, CheckFragment, CompareNodes, CompareRoots, DifferingRoots, HandOver,
+    ListChanges, NodesCompared, Promised, Push, Pushed, RangeDifferences, Reconcile, Reconciled,
+    RepairHead, RepairRow, RootsCompared, Settle,
 };
 use crate::storage::tag::Fence;
 
@@ -394,6 +394,8 @@ quoit_protocol::messages! {
         Recalled(Box<Recalled>) = 197,
         AskFences(AskFences) = 198,
         FenceReport(Box<FenceReport>) = 199,
+        ListChanges(ListChanges) = 201,
+        ChangesListed(ChangesListed) = 202,
     }
 }
 
@@ -460,6 +462,8 @@ impl PeerMessage {
             | Self::RootsCompared(_)
             | Self::CompareNodes(_)
             | Self::NodesCompared(_)
+            | Self::ListChanges(_)
+            | Self::ChangesListed(_)
             | Self::Reconcile(_)
             | Self::Reconciled(_)
             | Self::Push(_)
@@ -511,6 +515,7 @@ impl PeerMessage {
                 | Self::Welcome(_)
                 | Self::RootsCompared(_)
                 | Self::NodesCompared(_)
+                | Self::ChangesListed(_)
                 | Self::Reconciled(_)
                 | Self::Pushed(_)
                 | Self::Promised(_)

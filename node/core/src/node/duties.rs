@@ -81,7 +81,12 @@ impl NodeCore {
             Duty::Record => self.cluster.consensus.next_deadline(),
             Duty::Holds => shard.holds.look_at,
             Duty::Continuity => self.cluster.continuity.next_deadline(),
-            Duty::AntiEntropy => shard.anti_entropy.next_deadline(),
+            Duty::AntiEntropy => shard
+                .anti_entropy
+                .next_deadline()
+                .into_iter()
+                .chain(shard.pacing.next_deadline())
+                .min(),
             Duty::Membership => shard.membership.next_deadline(),
             Duty::Sweeps => shard.sweeps.next_deadline(),
             Duty::Scrub => shard.scrub.next_deadline(),
@@ -140,6 +145,7 @@ impl NodeCore {
             Duty::Holds => self.advance_holds(now, effects),
             Duty::Continuity => self.advance_continuity(now, effects),
             Duty::AntiEntropy => {
+                pacing.on_deadline(turn);
                 self.shard.anti_entropy.on_deadline(
                     self.shard.recovery.is_under_way(),
                     turn,

@@ -9,6 +9,7 @@ use crate::messages::operation::{OperationId, Progress};
 use crate::repair::anti_entropy::{Wanted, serve};
 use crate::replica;
 use crate::shard::operations::Operation;
+use crate::shard::share::Work;
 use crate::time::Now;
 
 /// Pause before the next attempt to save a lease, after one has failed.
@@ -24,8 +25,9 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        self.shard.pending.storage.on_answered(tag, &answer);
+        let answer = turn!(self, now, effects).outbox.on_storage_answer(tag, answer);
         self.shard.note_hanging_disk();
+        let Some(answer) = answer else { return };
         let mut answer = self.on_fallback_written(answer, now);
         if let StorageAnswer::Promised(_, Some(promise)) = &mut answer {
             self.shard.register_keys.fences.complete(promise, &turn!(self, now, effects));
@@ -62,12 +64,17 @@ impl NodeCore {
                     &mut self.shard.pacing,
                 );
             }
-            Tag::PeerExchange { from, request, .. } => {
+            Tag::PeerExchange { from, request, is_hint, is_paced } => {
                 let mut turn = turn!(self, now, effects);
                 serve::rebuild_blocked(&answer, &mut turn);
                 let (time, is_busy) =
                     (turn.time(), self.shard.pacing.foreground.is_busy(now.instant));
                 match serve::answer(answer, time, is_busy) {
+                    Ok(Some(message)) if is_paced => {
+                        let work = if is_hint { Work::Hints } else { Work::Serving };
+                        let answer = Effect::ToPeer { to: from, request, message };
+                        self.shard.pacing.answer(work, answer, &mut turn);
+                    }
                     Ok(Some(message)) => {
                         turn.outbox.push(Effect::ToPeer { to: from, request, message });
                     }
@@ -142,6 +149,7 @@ impl NodeCore {
             | StorageAnswer::RootsCompared(_)
             | StorageAnswer::Nodes(_)
             | StorageAnswer::NodesCompared(_)
+            | StorageAnswer::Changes(..)
             | StorageAnswer::Surveyed(_)
             | StorageAnswer::Reconciled(_)
             | StorageAnswer::Gathered(..)

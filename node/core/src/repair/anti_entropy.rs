@@ -5,7 +5,7 @@
 //!   about once per `repair_interval_ms`, and runs at most one with each peer at a time. For each placement
 //!   in use, the two compare the roots of all virtual nodes that they share.
 //! - A **job** makes one virtual node equal (`job`). It walks down the digest trees to the leaves that differ,
-//!   compares the keys of these leaves, and sends and receives what differs. Values are sent together with their
+//!   finds the keys that differ there, and sends and receives what differs. Values are sent together with their
 //!   sibling sets.
 //! - The peer answers each request on its own and remembers nothing (`serve`).
 //! - While owners change, a **transfer** copies one virtual node to or from a node that is no owner (`transfer`).
@@ -25,13 +25,15 @@
 //! exchanges do not depend on the version, but on the configuration number of each virtual node: see `exchange::fence`
 //! and `serve::fence`. Virtual nodes in a joint configuration are left out.
 //!
-//! **Limits.** An exchange has at most [`JOBS_MAX`] jobs. A message has at most [`ITEMS_MAX`] keys, and
+//! **Limits.** The number of jobs follows the round trip (`repair::window`).
+//! A message has at most [`ITEMS_MAX`] keys, and
 //! [`ROW_BYTES_MAX`] bytes of rows or a single row. A token bucket limits the rate of transfers (`rate_limit`). While
 //! clients are active, each side also keeps to its share of the time (`crate::shard::share`).
 //!
 //! **Other datacenters.** If datacenters count separately, exchanges with nodes of other ones are rarer, and have an
 //! additional rate limit. They also begin as soon as a lost connection is back, because writes may have been missed.
 
+mod context;
 mod exchange;
 mod job;
 mod pending_request;
@@ -47,7 +49,8 @@ use quoit_protocol::status::ExchangeStatus;
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
-use self::exchange::{Exchange, Requester};
+use self::context::ExchangeContext;
+use self::exchange::{Exchange, Requester, is_bulk};
 use self::job::Failure;
 pub(super) use self::pending_request::large_row_ms;
 pub(crate) use self::rate_limit::TokenBucket;
@@ -57,15 +60,13 @@ use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, Tag};
 use crate::messages::operation::Routing;
 use crate::messages::parts::client_key;
-use crate::messages::peer::{PeerMessage, Pushed, Reconciled};
+use crate::messages::peer::{PeerMessage, Push, Pushed, Reconciled};
 use crate::random::Random;
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// Maximum number of jobs that one exchange runs at a time.
-const JOBS_MAX: usize = 4;
 /// Maximum number of exchanges that this node runs at a time.
 const EXCHANGES_MAX: usize = 4;
 /// Maximum number of roots in a message. Computing this many blocks the storage writer for about a millisecond.
@@ -78,11 +79,10 @@ pub(crate) const ITEMS_MAX: usize = 4_096;
 pub(crate) const ROWS_MAX: usize = 4_096;
 /// Maximum size of the rows in a message, in bytes. A single row may be larger.
 pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
-/// Like [`ROW_BYTES_MAX`], while clients are active: merging the rows must not delay their writes.
-pub(crate) const BUSY_ROW_BYTES_MAX: usize = 16 << 10;
-/// Like [`BUSY_ROW_BYTES_MAX`], for a refill whose share of the time is measured. With smaller messages, round trips would
-/// limit it before its share does.
-const REFILL_ROW_BYTES_MAX: usize = 256 << 10;
+/// Maximum size of the changes in a message, in bytes.
+const CHANGES_BYTES_MAX: usize = 2 << 20;
+/// The oldest peer protocol whose nodes have journals, and leave large repairs to the replica that lacks the data.
+const JOURNAL_SINCE: u16 = 8;
 /// How long a peer is assumed to be busy with clients after it has said so, in milliseconds.
 pub(super) const PEER_BUSY_MS: u64 = 1_000;
 /// How long a request of an exchange may take before the exchange fails.
@@ -151,6 +151,8 @@ struct Peer {
     last: Option<LastExchange>,
     /// What an operator, or another part of the node, has asked to compare as soon as possible.
     wanted: Option<Wanted>,
+    /// Number of attempts that this peer of the same datacenter still gets before a refill turns to other datacenters.
+    first_tries: u8,
 }
 
 /// How the last exchange with a peer ended.
@@ -202,6 +204,19 @@ impl AntiEntropy {
     /// Whether this node refills lost data.
     pub(crate) fn is_refilling(&self) -> bool {
         self.is_refilling
+    }
+
+    /// Whether to refuse a large push of a peer's exchange, because this node fetches the same data itself (see `exchange::turns`).
+    pub(crate) fn declines(&self, from: NodeId, push: &Push, turn: &Turn<'_>) -> bool {
+        let (vnode, placement) = (push.vnode, push.head.placement);
+        let mut exchanges = self.peers.values().flat_map(|peer| &peer.exchange);
+        is_bulk(push)
+            && exchanges.any(|it| it.will_fetch(vnode, placement, turn.instant()))
+            && turn.cluster.liveness.speaks(from, JOURNAL_SINCE)
+            && turn
+                .cluster
+                .record()
+                .is_ok_and(|it| it.is_primary(from, vnode, placement) && !it.is_joint(vnode))
     }
 
     /// Returns what was merged since the last call.
@@ -265,10 +280,10 @@ impl AntiEntropy {
         for id in peers {
             let running = self.peers.values().filter(|peer| peer.exchange.is_some()).count();
             let interval_ms = self.interval_ms(id, turn);
+            let may_begin = self.may_begin(id, turn);
             let Some(peer) = self.peers.get_mut(&id) else { continue };
-            let is_due = peer.next_at <= now
-                && turn.cluster.liveness.is_up(id)
-                && (peer.wanted.is_some() || interval_ms > 0);
+            let is_due =
+                peer.next_at <= now && may_begin && (peer.wanted.is_some() || interval_ms > 0);
             let mut result = Ok(());
             match &mut peer.exchange {
                 Some(exchange) if exchange.is_late(now) => {
@@ -276,12 +291,10 @@ impl AntiEntropy {
                 }
                 Some(_) => {}
                 None if is_due && running < EXCHANGES_MAX => {
-                    let peers = turn.cluster.consensus.members();
-                    let rank = peers.filter(|member| *member < id).count();
                     let wanted = peer.take_wanted(interval_ms, now);
-                    peer.exchange = Exchange::begin(id, rank, wanted, turn);
+                    peer.exchange = Exchange::begin(id, wanted, turn);
                     if peer.exchange.is_none() {
-                        peer.next_at = now.plus_ms(FIRST_MS);
+                        (peer.next_at, peer.first_tries) = (now.plus_ms(FIRST_MS), 0);
                     }
                 }
                 None => continue,
@@ -315,6 +328,7 @@ impl AntiEntropy {
                 busy_until: Instant::default(),
                 last: None,
                 wanted: None,
+                first_tries: 0,
             });
         }
     }
@@ -387,6 +401,8 @@ impl AntiEntropy {
     ) -> Result<(), Failure> {
         let work = if self.is_refilling { Work::Refill } else { Work::AntiEntropy };
         let Self { peers, requests, last_request, bucket, merged, removal, .. } = self;
+        let others = peers.iter().filter(|(other, _)| **other != id);
+        let claimed = others.flat_map(|(_, it)| &it.exchange).flat_map(Exchange::claims).collect();
         let Some(peer) = peers.get_mut(&id) else { return Ok(()) };
         let now = turn.instant();
         let is_busy = peer.busy_until > now || pacing.foreground.is_busy(now);
@@ -398,6 +414,7 @@ impl AntiEntropy {
             pacing,
             merged,
             removal: removal.as_ref(),
+            claimed,
             is_busy,
             work,
         };
@@ -466,46 +483,6 @@ fn is_from_busy_peer(answer: &PeerMessage) -> bool {
         PeerMessage::Reconciled(Reconciled { is_busy: true, .. })
             | PeerMessage::Pushed(Pushed { is_busy: true, .. })
     )
-}
-
-/// The state that all exchanges share, lent to one of them.
-struct ExchangeContext<'a> {
-    /// The peer of this exchange.
-    peer: NodeId,
-    requests: &'a mut BTreeMap<u64, (NodeId, Requester)>,
-    last_request: &'a mut u64,
-    bucket: &'a mut TokenBucket,
-    pacing: &'a mut Pacing,
-    merged: &'a mut Vec<Merged>,
-    removal: Option<&'a Removal>,
-    /// Whether clients are active at this node or at the peer.
-    is_busy: bool,
-    work: Work,
-}
-
-impl ExchangeContext<'_> {
-    /// The number of a new request.
-    fn number(&mut self, requester: Requester) -> u64 {
-        *self.last_request = self.last_request.wrapping_add(1);
-        self.requests.insert(*self.last_request, (self.peer, requester));
-        *self.last_request
-    }
-
-    /// When the next transfer of the exchange may begin.
-    fn ready_at(&mut self, turn: &Turn<'_>) -> Instant {
-        let ready = self.bucket.ready_at(self.is_busy, turn.instant());
-        let ready = ready.max(self.pacing.share.ready_at(self.work, turn.instant()));
-        ready.max(self.pacing.distance_ready_at(self.peer, turn))
-    }
-
-    /// Maximum size of the rows in a message, in bytes.
-    fn bytes_max(&self) -> usize {
-        match self.work {
-            _ if !self.is_busy => ROW_BYTES_MAX,
-            Work::Refill if self.pacing.share.is_measured() => REFILL_ROW_BYTES_MAX,
-            _ => BUSY_ROW_BYTES_MAX,
-        }
-    }
 }
 
 /// Starts a rebuild of a key at a node where it is incomplete.

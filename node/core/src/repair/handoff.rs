@@ -5,8 +5,8 @@
 //! oldest hints first:
 //! 1. Read a batch of hints from the store, and decide for each whether it is delivered, dropped or kept
 //!    (`judgement`).
-//! 2. Read what the keys of these hints hold at this moment, send it in one message, and wait for the answer
-//!    (`sending`). Because the present state of a key is sent, a delivery is never stale.
+//! 2. Read what the keys of these hints hold at this moment, and send it (`sending`), in as many messages at a time as the
+//!    round trip requires (`repair::window`). Because the present state of a key is sent, a delivery is never stale.
 //! 3. Delete the hints whose rows are durable at the target, or that were dropped for a counted reason
 //!    ([`super::hints::DropReason`]). All other hints stay in the queue for a later pass.
 //!
@@ -36,7 +36,7 @@ use quoit_storage::store::{self, Hint};
 use self::delivery::{BACK_OFF_MS, Delivery, State};
 use self::judgement::{Judgement, hint_age_left_ms, is_read_without_target, judge};
 use self::pass::{Group, Pass, Step};
-use super::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, TokenBucket};
+use super::anti_entropy::{ROWS_MAX, TokenBucket};
 use super::hints::{DropReason, HintQueue, Hints};
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageRequest};
@@ -46,8 +46,8 @@ use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// Maximum number of hints that a pass reads.
-const PASS_HINTS_MAX: usize = 1_024;
+/// Maximum number of hints that a pass reads, for each job of the window. A pass ends with an idle round trip.
+const PASS_HINTS_MAX: usize = 256;
 /// How long a pass waits before it checks again whether the storage worker has room, in milliseconds.
 const FULL_MS: u64 = 50;
 /// Shortest and longest pause between two looks for expired hints of a target that is down, in milliseconds.
@@ -164,23 +164,29 @@ impl Handoff {
                     return Some(now.plus_ms(wait_ms.clamp(EXPIRY_MS.0, EXPIRY_MS.1)));
                 }
                 delivery.state = State::Reading;
+                let window = delivery.round_trip.window(self.bucket.rate(false), id, turn.cluster);
                 let request = StorageRequest::NextHints {
                     queue,
                     from: delivery.from,
-                    count_max: PASS_HINTS_MAX,
+                    count_max: PASS_HINTS_MAX * window.jobs,
                 };
                 turn.outbox.ask_storage_for_core(CoreTask::NextHints { queue }, request);
                 None
             }
-            State::Passing(pass) => match &pass.step {
-                Step::Next => self.continue_pass(queue, turn, hints, pacing),
-                Step::Reading | Step::Storing { .. } => None,
-                Step::Sent { until, .. } if *until > now => Some(*until),
-                Step::Sent { .. } => {
+            State::Passing(pass) => {
+                let mut until = pass.sent.values().map(|sent| sent.until).min();
+                if until.take_if(|until| *until <= now).is_some() {
                     pass.fail(hints);
-                    self.continue_pass(queue, turn, hints, pacing)
                 }
-            },
+                match pass.step {
+                    Step::Next => self
+                        .continue_pass(queue, turn, hints, pacing)
+                        .into_iter()
+                        .chain(until)
+                        .min(),
+                    Step::Reading | Step::Storing { .. } => None,
+                }
+            }
             State::Deleting if !hints.is_deleting(queue) => {
                 delivery.state = State::Idle;
                 Some(now)
@@ -277,17 +283,20 @@ impl Handoff {
         {
             pass.fail(hints);
         }
-        if pass.groups.is_empty() {
+        if pass.groups.is_empty() && pass.sent.is_empty() {
             self.end_pass(queue, turn, hints);
+            return None;
+        }
+        let to = pass.groups.front()?.to;
+        let window = delivery.round_trip.window(self.bucket.rate(is_busy), to, turn.cluster);
+        if pass.sent_bytes() >= window.bytes {
             return None;
         }
         let mut ready_at = self.bucket.ready_at(is_busy, now);
         if is_busy {
             ready_at = ready_at.max(pacing.share.ready_at(Work::Hints, now));
         }
-        if let Some(Group { to, .. }) = pass.groups.front() {
-            ready_at = ready_at.max(pacing.distance_ready_at(*to, turn));
-        }
+        ready_at = ready_at.max(pacing.distance_ready_at(to, turn));
         if ready_at > now {
             return Some(ready_at);
         }
@@ -297,15 +306,15 @@ impl Handoff {
         if kind == HintKind::StandIn && !pass.skip_changing(hints) {
             return Some(now);
         }
-        let Group { hints: batch, .. } = pass.groups.front()?;
-        let keys: Vec<StoredKey> = batch.iter().map(|hint| hint.key.clone()).collect();
+        let batch = pass.groups.front()?.hints.iter().take(ROWS_MAX);
+        let keys: Vec<StoredKey> = batch.clone().map(|hint| hint.key.clone()).collect();
         // The row that is read now may lack writes that come later. So from now on such a write gets a hint of its
         // own.
-        for hint in batch.iter().filter(|hint| !pass.relayed.contains_key(*hint)) {
+        for hint in batch.filter(|hint| !pass.relayed.contains_key(*hint)) {
             hints.before_read(hint);
         }
         pass.step = Step::Reading;
-        let bytes_max = if is_busy { BUSY_ROW_BYTES_MAX } else { ROW_BYTES_MAX };
+        let bytes_max = window.message_bytes(1);
         let stand_in_for = (kind == HintKind::StandIn).then_some(id);
         let request = StorageRequest::Gather { stand_in_for, keys, bytes_max };
         turn.outbox.ask_storage_for_core(CoreTask::Handoff { queue }, request);
@@ -357,7 +366,7 @@ impl Handoff {
     /// The connection to a node was lost. Its answers will not come any more, so the passes that wait for one fail.
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &Turn<'_>, hints: &mut Hints) {
         for pass in self.deliveries.values_mut().filter_map(Delivery::pass) {
-            if matches!(pass.step, Step::Sent { to, .. } if to == node) {
+            if pass.sent.values().any(|sent| sent.to == node) {
                 pass.fail(hints);
                 self.wake = Some(turn.instant());
             }

@@ -4,6 +4,8 @@
 
 use bytes::Bytes;
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, Placement, VnodeIndex};
+use quoit_storage::journal::LeafChanges;
+use quoit_storage::store::KeySpan;
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -112,6 +114,30 @@ pub struct NodesCompared {
     pub result: Result<Vec<u32>, Refusal>,
 }
 
+/// Asks a replica for the latest changes in leaves that differ (see [`quoit_storage::journal`]). Since protocol 8.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListChanges {
+    /// Common fields.
+    pub head: RepairHead,
+    /// The virtual node.
+    pub vnode: VnodeIndex,
+    /// What may be garbage-collected under this floor is left out of the leaves.
+    pub floor: HybridTime,
+    /// The leaves, ascending. The first one of the virtual node is 0.
+    pub leaves: Vec<u32>,
+    /// About how many bytes of changes the answer may have.
+    pub bytes_max: u32,
+}
+
+/// The answer to [`ListChanges`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangesListed {
+    /// The answering replica's hybrid time.
+    pub time: HybridTime,
+    /// Each leaf with its changes, and whether earlier changes were left out.
+    pub result: Result<(Vec<LeafChanges>, bool), Refusal>,
+}
+
 /// Asks a replica to compare the keys of a range with its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconcile {
@@ -129,6 +155,12 @@ pub struct Reconcile {
     pub items: Vec<u64>,
     /// About how many bytes of rows the answer may have.
     pub bytes_max: u32,
+    /// Whether the sender refills lost data. Since protocol 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is_refill: Option<bool>,
+    /// If there are any, only these ascending parts of the range are compared. Only together with `is_refill`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<KeySpan>,
 }
 
 /// A key's stored bytes, and its sibling set with all out-of-line values.

@@ -57,6 +57,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::RootsCompared(_)
         | StorageAnswer::Nodes(_)
         | StorageAnswer::NodesCompared(_)
+        | StorageAnswer::Changes(..)
         | StorageAnswer::Surveyed(_)
         | StorageAnswer::Reconciled(_)
         | StorageAnswer::Gathered(..)

@@ -152,6 +152,7 @@ impl StorageRequest {
             | Self::CompareRoots { .. }
             | Self::Nodes { .. }
             | Self::CompareNodes { .. }
+            | Self::Changes(_)
             | Self::ExtendLease { .. }
             | Self::BeginEra
             | Self::Distrust { .. }
@@ -261,6 +262,10 @@ impl StorageRequest {
                     pairs.filter(|(_, (own, theirs))| own != theirs).map(|(at, _)| *at).collect()
                 });
                 (None, StorageAnswer::NodesCompared(differ))
+            }
+            Self::Changes(search) => {
+                let (leaves, has_more) = writer.changes(&search);
+                (None, StorageAnswer::Changes(leaves, has_more))
             }
             Self::ExtendLease { lease } => {
                 writer.extend_lease(lease);
@@ -393,6 +398,9 @@ fn prepared(outcome: &MutationOutcome, is_wanted: bool) -> Option<StorageAnswer>
 
 impl TreeLevel {
     fn hashes(self, writer: &mut Writer, indices: &[u32]) -> Option<Vec<u64>> {
+        if self.is_moving {
+            writer.expect_move(self.vnode);
+        }
         writer.nodes(self.placement, self.vnode, self.floor, self.depth, indices)
     }
 }

@@ -37,6 +37,8 @@ pub enum Tag {
         request: u64,
         /// Whether the peer delivers hints.
         is_hint: bool,
+        /// Whether the answer waits for this node's share of the time.
+        is_paced: bool,
     },
     /// A step of settled time or of garbage collection.
     Settling(u64),

@@ -15,9 +15,10 @@ use super::own_requests::{OwnMessage, OwnMessages, OwnRequest};
 use super::rebuilds::{Rebuild, Rebuilds};
 use super::relays::Relays;
 use super::silences::Silences;
+use super::slices::Slices;
 use super::storage_queue::StorageQueue;
 use super::throttles::Throttles;
-use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
+use crate::event::{CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
 use crate::messages::operation::{Job, Routing};
 use crate::messages::tasks::Offer;
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
@@ -45,6 +46,7 @@ pub(crate) struct Pending {
 
     // With the storage worker.
     pub(crate) storage: StorageQueue,
+    slices: Slices,
     /// Virtual nodes whose actors must create no more dots (see [`Outbox::before_merge`]).
     retired_actors: BTreeSet<VnodeIndex>,
 
@@ -57,6 +59,12 @@ pub(crate) struct Pending {
     /// Answers of the reads that scans have begun for single keys, with the numbers of their requests.
     pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
     pub(crate) own_messages: OwnMessages,
+}
+
+impl Pending {
+    pub(crate) fn new(slice_bytes: usize) -> Self {
+        Self { slices: Slices::new(slice_bytes), ..Self::default() }
+    }
 }
 
 impl<'a> Outbox<'a> {
@@ -97,6 +105,31 @@ impl<'a> Outbox<'a> {
         request: StorageRequest,
         until: Option<Instant>,
     ) {
+        match self.pending.slices.on_asked((tag, request, until)) {
+            Some((tag, request, until)) => self.emit(tag, request, until),
+            None => self.send_slices(),
+        }
+    }
+
+    /// Notes an answer of the storage worker. Returns `None` if it is for a slice that others follow.
+    pub(crate) fn on_storage_answer(
+        &mut self,
+        tag: Tag,
+        answer: StorageAnswer,
+    ) -> Option<StorageAnswer> {
+        self.pending.storage.on_answered(tag, &answer);
+        let answer = self.pending.slices.on_answered(tag, answer);
+        self.send_slices();
+        answer
+    }
+
+    fn send_slices(&mut self) {
+        while let Some((tag, request, until)) = self.pending.slices.next() {
+            self.emit(tag, request, until);
+        }
+    }
+
+    fn emit(&mut self, tag: Tag, request: StorageRequest, until: Option<Instant>) {
         self.pending.storage.on_asked(tag, &request);
         self.effects.push(Effect::ToStorage { tag, request, until });
     }

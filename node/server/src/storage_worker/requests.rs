@@ -2,9 +2,7 @@
 
 use quoit_core::Spent;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
-use quoit_storage::codec;
-use quoit_storage::store::{Change, Mutation};
-use quoit_storage::version::{Content, Version};
+use quoit_storage::store::Mutation;
 
 /// A request of the core to the storage threads.
 #[derive(Debug)]
@@ -38,6 +36,10 @@ pub type Answers = Vec<Answered>;
 /// The microseconds from one instant to another.
 pub(super) fn us_between(earlier: quoit_core::Instant, later: quoit_core::Instant) -> u64 {
     later.0.saturating_sub(earlier.0)
+}
+
+pub(super) fn is_for_client(tag: Tag) -> bool {
+    matches!(tag, Tag::Operation(_) | Tag::Peer { .. })
 }
 
 pub(super) fn is_mutation(request: &StorageRequest) -> bool {
@@ -79,30 +81,12 @@ pub(super) fn value_bytes(batch: &Requests) -> usize {
     let bytes = |request: &StorageRequest| match request {
         StorageRequest::Apply { mutation, .. }
         | StorageRequest::Learn { mutation }
-        | StorageRequest::Accept { mutation, .. } => mutation_value_bytes(mutation),
-        StorageRequest::FallbackWrite { write, .. } => mutation_value_bytes(&write.mutation),
+        | StorageRequest::Accept { mutation, .. } => mutation.value_bytes(),
+        StorageRequest::FallbackWrite { write, .. } => write.mutation.value_bytes(),
         StorageRequest::ApplyMany { mutations, .. } => {
-            mutations.iter().map(mutation_value_bytes).sum()
+            mutations.iter().map(Mutation::value_bytes).sum()
         }
         _ => 0,
     };
     batch.iter().map(|request| bytes(&request.request)).sum()
-}
-
-fn mutation_value_bytes(mutation: &Mutation) -> usize {
-    let out_of_line: usize = mutation.values.iter().map(|value| value.bytes.len()).sum();
-    let inline = match &mutation.change {
-        Change::Write { version: Version { content, .. }, .. } => match content {
-            Content::Value { bytes, .. } => bytes.len(),
-            Content::OutOfLine { .. } | Content::Tombstone => 0,
-        },
-        Change::Merge { set, .. } => codec::encoded_bytes(set),
-        Change::Collect
-        | Change::Drop
-        | Change::DropDamaged
-        | Change::Relabel
-        | Change::KeepValues
-        | Change::DropValue(_) => 0,
-    };
-    inline + out_of_line
 }

@@ -16,8 +16,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::polling::Polling;
 use super::requests::{
-    Answered, Answers, Request, Requests, is_mutation, mutation_of, single_write_sent_at,
-    us_between,
+    Answered, Answers, Request, Requests, is_for_client, is_mutation, mutation_of,
+    single_write_sent_at, us_between,
 };
 use super::throttle::{Throttle, pace};
 use crate::clock::Clock;
@@ -255,13 +255,15 @@ impl WriterThread {
         self.writer.prefetch(&batch.iter().filter_map(mutation_of).collect::<Vec<_>>());
         for Request { tag, request, until, sent_at } in batch {
             let waited_us = us_between(sent_at, began_at);
-            let (merged_us, committed_us) = (0, 0);
-            let spent = Some(Spent::Write { waited_us, merged_us, committed_us });
+            let spent = |merged_us| Some(Spent::Write { waited_us, merged_us, committed_us: 0 });
             if until.is_some_and(|until| began_at > until) {
-                final_answers.push(Answered { tag, answer: request.too_late(), spent });
+                final_answers.push(Answered { tag, answer: request.too_late(), spent: spent(0) });
                 continue;
             }
+            // Background work pays for its own time. A client waits for the whole batch.
+            let own_began = (!is_for_client(tag)).then(Instant::now);
             let (preliminary, answer) = request.write(&mut self.writer);
+            let spent = spent(own_began.map_or(0, |began| began.elapsed().as_micros() as u64));
             prepared.extend(preliminary.map(|answer| Answered { tag, answer, spent: None }));
             final_answers.push(Answered { tag, answer, spent });
         }
@@ -293,8 +295,8 @@ impl WriterThread {
         let merged = us_between(began_at, merged_at);
         let committed_at = self.clock.instant();
         let committed = us_between(merged_at, committed_at);
-        for spent in final_answers.iter_mut().filter_map(|answered| answered.spent.as_mut()) {
-            if let Spent::Write { merged_us, committed_us, .. } = spent {
+        for answered in final_answers.iter_mut().filter(|answered| is_for_client(answered.tag)) {
+            if let Some(Spent::Write { merged_us, committed_us, .. }) = &mut answered.spent {
                 (*merged_us, *committed_us) = (merged, committed);
             }
         }

@@ -2,7 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use quoit_core::peer::{
-    CompareNodes, CompareRoots, PeerMessage, Push, Reconcile, Refusal, RepairHead, RootsCompared,
+    CompareNodes, CompareRoots, ListChanges, PeerMessage, Push, Reconcile, Refusal, RepairHead,
+    RootsCompared,
 };
 use quoit_core::{CoreConfig, Effect, Event};
 use quoit_protocol::{AskRepair, ClientResponse};
@@ -247,7 +248,18 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     };
     let nodes = |vnode, depth, nodes| CompareNodes { head, vnode, floor, depth, nodes };
     let items = Vec::new();
-    let reconcile = Reconcile { head, vnode: shared, floor, from, to, items, bytes_max: 1_000 };
+    let reconcile = Reconcile {
+        head,
+        vnode: shared,
+        floor,
+        from,
+        to,
+        items,
+        bytes_max: 1_000,
+        is_refill: None,
+        parts: Vec::new(),
+    };
+    let changes = |vnode, leaves| ListChanges { head, vnode, floor, leaves, bytes_max: 1_000 };
     let row = |key: &[u8], set: &[u8]| {
         (Bytes::copy_from_slice(key), (Bytes::copy_from_slice(set), Vec::new()))
     };
@@ -267,6 +279,9 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
         nodes(shared, 0, vec![(1, 0)]).into(),
         nodes(shared, 200, vec![(1, 0)]).into(),
         nodes(shared, 13, vec![(0, 0); 1_025]).into(),
+        changes(foreign, vec![0]).into(),
+        changes(shared, vec![1, 0]).into(),
+        changes(shared, vec![70_000]).into(),
         Reconcile { vnode: foreign, ..reconcile.clone() }.into(),
         Reconcile { from: Bytes::from_static(&[255; 8]), ..reconcile.clone() }.into(),
         Reconcile {

@@ -16,6 +16,7 @@ fn near(number: u64) -> StoredKey {
 fn whole_vnode(vnode: u32) -> Range {
     let (from, to) = vnode_range(options().vnodes, VnodeIndex(vnode));
     Range {
+        parts: Vec::new(),
         vnode: VnodeIndex(vnode),
         placement: N,
         rescaled: Vec::new(),

@@ -55,7 +55,15 @@ fn near(number: u64) -> StoredKey {
 
 fn whole_vnode() -> Range {
     let (from, to) = vnode_range(options().vnodes, VNODE);
-    Range { vnode: VNODE, placement: N, rescaled: Vec::new(), floor: HybridTime::ZERO, from, to }
+    Range {
+        vnode: VNODE,
+        placement: N,
+        rescaled: Vec::new(),
+        floor: HybridTime::ZERO,
+        from,
+        to,
+        parts: Vec::new(),
+    }
 }
 
 fn put_long(rig: &mut Rig, number: u64, time: u64) {

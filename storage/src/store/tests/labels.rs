@@ -45,8 +45,15 @@ fn a_comparison_finds_a_key_with_a_former_label_by_its_table() {
     let listed = |listed: Placement| {
         let (vnode, floor) = (options().vnodes.vnode_of(key.token()), HybridTime::ZERO);
         let rescaled = vec![(key.table(), placement(&key))];
-        let range =
-            Range { vnode, placement: listed, rescaled, floor, from: Bytes::new(), to: None };
+        let range = Range {
+            vnode,
+            placement: listed,
+            rescaled,
+            floor,
+            from: Bytes::new(),
+            to: None,
+            parts: Vec::new(),
+        };
         rig.reader.survey(&range, 9).items.len()
     };
     assert_eq!((listed(placement(&key)), listed(former)), (1, 0));

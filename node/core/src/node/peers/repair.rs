@@ -31,6 +31,7 @@ impl NodeCore {
             }
             answer @ (PeerMessage::RootsCompared(_)
             | PeerMessage::NodesCompared(_)
+            | PeerMessage::ChangesListed(_)
             | PeerMessage::Reconciled(_)
             | PeerMessage::Pushed(_)) => {
                 let mut turn = turn!(self, now, effects);
@@ -97,7 +98,14 @@ impl NodeCore {
                 && self.shard.operations.is_writing(|vnode| vnode == compared.0)
         });
         let is_hint = matches!(message, ExchangeRequest::HandOver(_));
-        let exceeds_share = message.exceeds_share(&turn, &mut self.shard.pacing);
+        let is_paced = turn.cluster.record().is_ok_and(|record| message.is_paced(record));
+        if message.is_for_refill() {
+            self.shard.pacing.share.on_refill(now.instant);
+        }
+        let is_declined = match &message {
+            ExchangeRequest::Push(push) => self.shard.anti_entropy.declines(from, push, &turn),
+            _ => false,
+        };
         let gives_up_first = match (&message, &mut self.shard.anti_entropy.removal) {
             (ExchangeRequest::Roots(roots), Some(own)) => {
                 own.on_announced(from, &roots.giving_up, &turn)
@@ -105,7 +113,7 @@ impl NodeCore {
             _ => false,
         };
         let refusal = match turn.cluster.record() {
-            _ if waits_for_writes || exceeds_share => Refusal::Overloaded,
+            _ if waits_for_writes || is_declined => Refusal::Overloaded,
             _ if gives_up_first => Refusal::Recovering,
             _ if turn.is_storage_full() || turn.outbox.is_disk_hanging() => Refusal::Overloaded,
             _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
@@ -115,7 +123,7 @@ impl NodeCore {
                 Ok(storage) => {
                     let until = now.instant.plus_ms(u64::from(head.deadline_ms));
                     return turn.outbox.ask_storage(
-                        Tag::PeerExchange { from, request, is_hint },
+                        Tag::PeerExchange { from, request, is_hint, is_paced },
                         storage,
                         until,
                     );

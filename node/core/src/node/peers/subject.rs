@@ -63,11 +63,13 @@ impl Subject {
             M::EditForwarded(it) => Self::Forwarded(Ok(Box::new(it.edited).into())),
             M::CompareRoots(it) => Self::Exchange(ExchangeRequest::Roots(it)),
             M::CompareNodes(it) => Self::Exchange(ExchangeRequest::Nodes(it)),
+            M::ListChanges(it) => Self::Exchange(ExchangeRequest::Changes(it)),
             M::Reconcile(it) => Self::Exchange(ExchangeRequest::Reconcile(it)),
             M::Push(it) => Self::Exchange(ExchangeRequest::Push(it)),
             M::HandOver(it) => Self::Exchange(ExchangeRequest::HandOver(it)),
             M::RootsCompared(_)
             | M::NodesCompared(_)
+            | M::ChangesListed(_)
             | M::Reconciled(_)
             | M::Pushed(_)
             | M::AskPromise(_)

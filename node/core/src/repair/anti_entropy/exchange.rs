@@ -2,11 +2,13 @@
 //!
 //! - `roots`: which virtual nodes differ;
 //! - `requests`: messages to the peer and to the storage worker, their deadlines, and how they are sent again;
+//! - `turns`: how exchanges avoid bringing the same data;
 //! - `fence`: under which records and configuration numbers the comparison continues.
 
 mod fence;
 mod requests;
 mod roots;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,12 +18,14 @@ use quoit_storage::layout::StoredKey;
 
 use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
+pub(super) use self::turns::is_bulk;
 use super::job::{Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_row};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
-use super::{ExchangeContext, JOBS_MAX, Merged, Wanted};
+use super::{ExchangeContext, JOURNAL_SINCE, Merged, Wanted};
 use crate::event::StorageAnswer;
 use crate::messages::peer::{PeerMessage, Refusal};
+use crate::repair::window::{RoundTrip, Window};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -52,8 +56,13 @@ pub(super) struct Exchange {
     vnodes: usize,
     /// Number of virtual nodes that are finished: they are equal, or left to the next exchange.
     done: usize,
-    /// Position of the peer among the members. It decides with which virtual nodes the exchange begins.
-    rank: usize,
+    round_trip: RoundTrip,
+    /// Until when no job begins, because the peer fetches the differences itself.
+    stands_back_until: Instant,
+    /// The length of the last such pause.
+    stand_back_ms: u64,
+    /// When to look again whether a job may begin.
+    look_at: Option<Instant>,
     /// The placements that are left; the first one is being compared.
     placements: VecDeque<Placement>,
     /// The virtual nodes that both replicas hold for the first of `placements`, ascending.
@@ -84,12 +93,7 @@ pub(super) struct Exchange {
 
 impl Exchange {
     /// Begins an exchange; `None` if the two replicas share no virtual node that is to be compared.
-    pub(super) fn begin(
-        peer: NodeId,
-        rank: usize,
-        wanted: Option<Wanted>,
-        turn: &mut Turn<'_>,
-    ) -> Option<Self> {
+    pub(super) fn begin(peer: NodeId, wanted: Option<Wanted>, turn: &mut Turn<'_>) -> Option<Self> {
         // Taken before anything is read: the reports of this exchange vouch only for what the peer held at this time.
         let since = turn.time();
         let own = turn.own();
@@ -113,7 +117,10 @@ impl Exchange {
             wanted,
             vnodes,
             done: 0,
-            rank,
+            round_trip: RoundTrip::default(),
+            stands_back_until: Instant::default(),
+            stand_back_ms: 0,
+            look_at: None,
             placements,
             shared: Vec::new(),
             configurations: Vec::new(),
@@ -182,28 +189,34 @@ impl Exchange {
         self.begin_work(context, turn)
     }
 
-    /// Begins jobs up to [`JOBS_MAX`], and compares more roots while few virtual nodes wait for a job. Once a
+    fn window(&self, context: &ExchangeContext<'_>, turn: &Turn<'_>) -> Window {
+        self.round_trip.window(context.bucket.rate(context.is_busy), self.peer, turn.cluster)
+    }
+
+    /// Begins as many jobs as the window allows, and compares more roots while few virtual nodes wait for a job. Once a
     /// placement is done, the next one begins.
     fn begin_work(
         &mut self,
         context: &mut ExchangeContext<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
+        let jobs_max = self.window(context, turn).jobs;
         while !self.is_over() {
-            if self.jobs.len() < JOBS_MAX
-                && let Some((vnode, floor, result)) = self.waiting.pop_front()
+            if let Some(at) = self.next_waiting(context, turn.instant())
+                && self.jobs.len() < jobs_max
+                && let Some((vnode, floor, result)) = self.waiting.remove(at)
             {
                 self.begin_job(vnode, floor, result, context, turn)?;
                 continue;
             }
-            let has_room = self.waiting.len() < JOBS_MAX && self.comparing.is_none();
+            let has_room = self.waiting.len() < jobs_max && self.comparing.is_none();
             if has_room && let Some(chunk) = self.chunks.pop_front() {
                 self.read_roots(chunk, context, turn);
                 continue;
             }
             // Jobs are known by their virtual node alone, and report under the first placement. So the next placement
             // begins only when no work of this one is left.
-            if self.comparing.is_some() || !self.jobs.is_empty() {
+            if self.comparing.is_some() || !self.jobs.is_empty() || !self.waiting.is_empty() {
                 break;
             }
             self.placements.pop_front();
@@ -274,6 +287,7 @@ impl Exchange {
         self.follow_record(context, turn)?;
         match (requester, message) {
             (Requester::Roots, PeerMessage::RootsCompared(compared)) => {
+                self.round_trip.note(turn.instant().ms_since(self.roots.sent_at));
                 self.on_roots_compared(compared.result?, context, turn)?;
                 self.roots = PendingRequest::default();
                 self.begin_work(context, turn)
@@ -282,6 +296,11 @@ impl Exchange {
                 let differ = compared.result?;
                 self.continue_job(vnode, context, turn, |job, job_context| {
                     job.on_nodes_compared(differ, job_context)
+                })
+            }
+            (Requester::Job(vnode), PeerMessage::ChangesListed(listed)) => {
+                self.continue_job(vnode, context, turn, |job, job_context| {
+                    job.on_changes_listed(listed.result?, job_context)
                 })
             }
             (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
@@ -348,14 +367,16 @@ impl Exchange {
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
         self.follow_record(context, turn)?;
-        let (head, bytes_max) = (self.head(Requester::Job(vnode), turn), context.bytes_max());
+        let head = self.head(Requester::Job(vnode), turn);
+        let bytes_max = self.window(context, turn).message_bytes(self.jobs.len());
+        let has_journal = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         // The new record may have ended the job.
         let Some((job, pending)) = self.jobs.get_mut(&vnode) else {
             return self.begin_work(context, turn);
         };
         *pending = PendingRequest::default();
-        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
+        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal })?;
         self.unknown.append(&mut job.unknown);
         self.is_blocked |= job.is_blocked;
         self.execute(vnode, step, context, turn);

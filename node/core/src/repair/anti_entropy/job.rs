@@ -2,32 +2,34 @@
 //! a new owner, or gives the present owners what a former one still has (see [`Role`]).
 //!
 //! 1. It walks down the digest trees of the two replicas, to find the leaves that differ (this module).
-//! 2. It compares the keys of these leaves, range by range, and merges the differences in both directions (`ranges`).
+//! 2. It asks the journals of both replicas which keys of these leaves differ (`changes`).
+//! 3. It compares these keys, and all keys of the other leaves, range by range, and merges the differences in both directions (`ranges`).
 //!
 //! A job is a state machine without I/O. It returns one [`Step`] at a time, and the exchange calls it again with the
 //! answer. The exchange runs several jobs at once, and keeps their request numbers and deadlines. A transfer
 //! ([`super::transfer`]) runs one.
 
+mod changes;
 mod ranges;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::Bytes;
 use quoit_ring::{ClusterRecord, HybridTime, Placement, VnodeIndex};
-use quoit_storage::digest::leaves_of;
-use quoit_storage::layout::{StoredKey, leaf_range};
+use quoit_storage::journal::LeafChanges;
+use quoit_storage::layout::StoredKey;
+use quoit_storage::store::KeySpan;
 use quoit_storage::trees::depth_of_leaves;
 
 use self::ranges::{Merging, Surveyed};
-use super::{ITEMS_MAX, NODES_MAX};
+use super::NODES_MAX;
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::peer::{CompareNodes, PeerMessage, Refusal, RepairHead};
 use crate::repair::messages::RepairRow;
 
 /// Number of tree levels between two comparisons on the way down to the leaves.
 const STRIDE: u8 = 6;
-/// If one in this many leaves of a virtual node differs, all from the first to the last of them are compared.
-const DENSE_SHARE: usize = 8;
+/// Number of keys in the first survey of a job. It may only show that the peer had better fetch the differences itself.
+const FIRST_ITEMS: usize = 128;
 
 /// What this replica is in the virtual node of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,17 +50,19 @@ pub(super) struct Job {
     pub(super) vnode: VnodeIndex,
     placement: Placement,
     /// The higher of the two replicas' floors. Both leave out what may be garbage-collected under it.
-    floor: HybridTime,
+    pub(super) floor: HybridTime,
     /// Nodes of the tree that are still to be compared, with their depth.
     to_walk: VecDeque<(u8, Vec<u32>)>,
     /// Leaves that differ.
     leaves: BTreeSet<u32>,
-    /// Ranges of keys that are still to be compared, ascending: the first key (included) and the end (excluded).
-    ranges: VecDeque<(Bytes, Option<Bytes>)>,
+    /// Ranges of keys that are still to be compared, ascending.
+    ranges: VecDeque<KeySpan>,
+    /// Number of ranges in the present step.
+    part_count: usize,
     /// Maximum number of keys in the next survey. Those behind the end of the peer's answer are read in vain.
     items_max: usize,
     state: State,
-    result: JobResult,
+    pub(super) result: JobResult,
     /// This replica's floor, if it trusts its virtual node: what it pushes to the peer then also tells what was
     /// deleted.
     authority: Option<HybridTime>,
@@ -108,6 +112,10 @@ enum State {
     Hashing(u8, Vec<u32>),
     /// The peer compares hashes at this depth with its own.
     ComparingNodes(u8),
+    /// The storage worker lists the latest changes in the leaves that differ.
+    ListingChanges { bytes_max: usize },
+    /// The peer lists its own changes there.
+    AskingChanges { own: Vec<LeafChanges>, has_more: bool, bytes_max: usize },
     /// The storage worker reads the digests of the keys in the first of the ranges.
     Surveying,
     /// The peer compares these digests with its own.
@@ -143,6 +151,8 @@ pub(super) struct JobContext<'a> {
     pub(super) head: RepairHead,
     /// About how many bytes of rows a message may have.
     pub(super) bytes_max: usize,
+    /// Whether the peer can list its changes, and compare several ranges in one step.
+    pub(super) has_journal: bool,
 }
 
 /// What a job asks for next.
@@ -207,7 +217,8 @@ impl Job {
             to_walk: VecDeque::new(),
             leaves: BTreeSet::new(),
             ranges: VecDeque::new(),
-            items_max: ITEMS_MAX,
+            part_count: 1,
+            items_max: FIRST_ITEMS,
             state: State::Surveying,
             result,
             authority: None,
@@ -229,37 +240,15 @@ impl Job {
     /// The first step: compares all tree nodes at the depth [`STRIDE`].
     pub(super) fn begin(&mut self, record: &ClusterRecord) -> Step {
         let depth = depth_of_leaves(record.vnodes).min(STRIDE);
-        self.to_walk.push_back((depth, (0..1 << depth).collect()));
-        self.walk(record)
+        self.hash(depth, (0..1 << depth).collect())
     }
 
-    /// Compares the next tree nodes. After the last ones, begins with the keys of the leaves that differ.
-    fn walk(&mut self, record: &ClusterRecord) -> Step {
-        if let Some((depth, indices)) = self.to_walk.pop_front() {
-            self.state = State::Hashing(depth, indices.clone());
-            return Step::Storage(StorageRequest::Nodes { level: self.level(depth), indices });
-        }
-        let all = leaves_of(record.vnodes, self.vnode);
-        let first = all.start;
-        // Each range costs a round trip. If many leaves differ, as in a refill, to read those between them costs less.
-        if let (Some(&low), Some(&high)) = (self.leaves.first(), self.leaves.last())
-            && self.leaves.len() >= all.len() / DENSE_SHARE
-        {
-            self.leaves.extend(low..high);
-        }
-        for leaf in std::mem::take(&mut self.leaves) {
-            let (from, to) = leaf_range(first + leaf as usize);
-            // Adjacent leaves become one range.
-            match self.ranges.back_mut() {
-                Some((_, end)) if end.as_ref() == Some(&from) => *end = to,
-                _ => self.ranges.push_back((from, to)),
-            }
-        }
-        self.survey(record)
-    }
-
-    fn level(&self, depth: u8) -> TreeLevel {
-        TreeLevel { placement: self.placement, vnode: self.vnode, floor: self.floor, depth }
+    fn hash(&mut self, depth: u8, indices: Vec<u32>) -> Step {
+        self.state = State::Hashing(depth, indices.clone());
+        let Self { placement, vnode, floor, .. } = *self;
+        let level =
+            TreeLevel { placement, vnode, floor, depth, is_moving: self.role == Role::Learner };
+        Step::Storage(StorageRequest::Nodes { level, indices })
     }
 
     /// Handles an answer of the storage worker.
@@ -280,6 +269,9 @@ impl Job {
                     nodes: indices.into_iter().zip(hashes).collect(),
                 };
                 Ok(Step::Peer { message: message.into(), is_paced: false })
+            }
+            (State::ListingChanges { bytes_max }, StorageAnswer::Changes(leaves, has_more)) => {
+                Ok(self.on_own_changes((leaves, has_more), bytes_max, context))
             }
             (State::Surveying, StorageAnswer::Surveyed(survey)) => {
                 Ok(self.on_surveyed(survey, context))
@@ -324,7 +316,10 @@ impl Job {
             let nodes: Vec<u32> = differ.into_iter().flat_map(below).collect();
             self.to_walk.extend(nodes.chunks(NODES_MAX).map(|chunk| (next, chunk.to_vec())));
         }
-        Ok(self.walk(context.record))
+        Ok(match self.to_walk.pop_front() {
+            Some((depth, indices)) => self.hash(depth, indices),
+            None => self.on_walked(context),
+        })
     }
 }
 

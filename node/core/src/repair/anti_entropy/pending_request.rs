@@ -15,7 +15,8 @@ pub(super) struct PendingRequest {
     /// A message that is not sent yet, and when it may be sent.
     held: Option<(PeerMessage, Instant)>,
     /// The message that was sent last, in case that the peer refuses it for the moment.
-    sent: Option<PeerMessage>,
+    pub(super) sent: Option<PeerMessage>,
+    pub(super) sent_at: Instant,
     /// Since when the peer has refused because the two follow different records.
     other_record_since: Option<Instant>,
 }
@@ -45,7 +46,7 @@ impl PendingRequest {
         let deadline = Some(now.plus_ms(STEP_MS + large_row_ms(bytes)));
         let sent = Some(message);
         let other_record_since = self.other_record_since;
-        *self = Self { deadline, held: None, sent, other_record_since };
+        *self = Self { deadline, held: None, sent, sent_at: now, other_record_since };
     }
 
     /// Holds a message for the peer until it may be sent.

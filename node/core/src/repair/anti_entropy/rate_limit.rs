@@ -6,8 +6,8 @@
 use crate::config::CoreConfig;
 use crate::time::Instant;
 
-/// Capacity of the bucket, in milliseconds of its rate.
-const BURST_MS: u64 = 50;
+/// Capacity of the bucket, in milliseconds of its rate. It must outlast a round trip, during which nothing is charged.
+const BURST_MS: u64 = 250;
 
 /// The token bucket. Transfers are charged after the fact, so one large transfer may overdraw the bucket.
 #[derive(Debug, Clone, Copy)]
@@ -44,7 +44,8 @@ impl TokenBucket {
         Self { idle_rate, busy_rate: busy_rate.clamp(1, idle_rate), level: 0, at: now }
     }
 
-    fn rate(&self, is_busy: bool) -> u64 {
+    /// The rate in bytes per second.
+    pub(crate) fn rate(&self, is_busy: bool) -> u64 {
         if is_busy { self.busy_rate } else { self.idle_rate }
     }
 
@@ -109,7 +110,7 @@ mod tests {
     fn an_idle_period_saves_no_more_than_a_burst() {
         let mut bucket = bucket();
         bucket.ready_at(false, at(60_000));
-        bucket.charge(50_000);
+        bucket.charge(250_000);
         assert_eq!(bucket.ready_at(false, at(60_000)), at(60_000));
         bucket.charge(1_000);
         assert_eq!(bucket.ready_at(false, at(60_000)), at(60_001));
@@ -120,7 +121,7 @@ mod tests {
         for is_busy in [false, true] {
             let mut bucket = TokenBucket::of_distance(&config());
             assert_eq!(bucket.ready_at(is_busy, at(5_000)), at(5_000));
-            bucket.charge(10_050);
+            bucket.charge(10_250);
             assert_eq!(bucket.ready_at(is_busy, at(5_000)), at(15_000));
         }
     }

@@ -6,6 +6,9 @@ use super::{AntiEntropy, EXCHANGES_MAX, FIRST_MS, Peer};
 use crate::time::Instant;
 use crate::turn::Turn;
 
+/// Number of failed exchanges with a near peer after which a refill does not wait for it any more.
+const FIRST_TRIES: u8 = 3;
+
 /// Which virtual nodes an exchange compares. The default is all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Wanted {
@@ -39,6 +42,7 @@ impl Peer {
     /// Plans what follows an exchange that has ended. `asked` is the request that it has served. Call this after `next_at`
     /// was set to the end of the usual pause.
     pub(super) fn on_ended(&mut self, asked: Option<Wanted>, has_failed: bool, now: Instant) {
+        self.first_tries = if has_failed { self.first_tries.saturating_sub(1) } else { 0 };
         if asked.is_none_or(|it| it == Wanted::default()) {
             self.regular_at = self.next_at;
         } else if !has_failed {
@@ -73,19 +77,38 @@ impl AntiEntropy {
             return;
         }
         let latest = turn.instant().plus_ms(turn.cluster.config.repair_interval_ms);
-        let far = self.peers.iter_mut().filter(|(id, _)| turn.cluster.is_far(**id));
-        far.for_each(|(_, peer)| peer.bring_forward(latest));
+        for (id, peer) in &mut self.peers {
+            match turn.cluster.is_far(*id) {
+                true => peer.bring_forward(latest),
+                false => peer.first_tries = FIRST_TRIES,
+            }
+        }
+    }
+
+    /// Whether an exchange with a peer may begin once it is due. A refill takes what its own datacenter has before it asks others.
+    pub(super) fn may_begin(&self, id: NodeId, turn: &Turn<'_>) -> bool {
+        let liveness = &turn.cluster.liveness;
+        let comes_first = |(near, peer): (&NodeId, &Peer)| {
+            let is_planned = peer.exchange.is_some()
+                || peer.wanted.is_some()
+                || self.interval_ms(*near, turn) > 0;
+            peer.first_tries > 0
+                && is_planned
+                && liveness.is_up(*near)
+                && !turn.cluster.is_far(*near)
+        };
+        liveness.is_up(id)
+            && !(self.is_refilling && turn.cluster.is_far(id) && self.peers.iter().any(comes_first))
     }
 
     /// Decides when [`AntiEntropy::on_deadline`] is to be called.
     pub(super) fn set_wake(&mut self, turn: &Turn<'_>) {
         let running = self.peers.values().filter(|peer| peer.exchange.is_some()).count();
-        let liveness = &turn.cluster.liveness;
         let is_off = turn.cluster.config.repair_interval_ms == 0;
         let wakes = self.peers.iter().filter_map(|(id, peer)| match &peer.exchange {
             Some(exchange) => exchange.next_deadline(),
             None if peer.wanted.is_none() && self.interval_ms(*id, turn) == 0 => None,
-            None if running < EXCHANGES_MAX && liveness.is_up(*id) => Some(peer.next_at),
+            None if running < EXCHANGES_MAX && self.may_begin(*id, turn) => Some(peer.next_at),
             None => None,
         });
         // No event tells this module that a peer has become reachable or that there are new members: look regularly.

@@ -13,31 +13,26 @@ use quoit_ring::{
     VnodeIndex,
 };
 use quoit_storage::codec;
+use quoit_storage::digest::leaves_of;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::store::{
-    self, Change, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Root, Row,
+    self, Change, ChangeSearch, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Root,
+    Row,
 };
 use quoit_storage::version::SiblingSet;
 
 use super::{
-    ITEMS_MAX, NODES_MAX, REFILL_ROW_BYTES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX,
-    request_rebuild, shared_vnodes,
+    CHANGES_BYTES_MAX, ITEMS_MAX, NODES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX, request_rebuild,
+    shared_vnodes,
 };
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{
-    DifferingRoots, NodesCompared, PeerMessage, Pushed, RangeDifferences, Reconciled, Refusal,
-    RepairHead, RootsCompared, out_of_line_values, wire_values,
+    ChangesListed, DifferingRoots, NodesCompared, PeerMessage, Pushed, RangeDifferences,
+    Reconciled, Refusal, RepairHead, RootsCompared, out_of_line_values, wire_values,
 };
 use crate::repair::messages::RepairRow;
-use crate::shard::pacing::Pacing;
-use crate::shard::share::Work;
 use crate::turn::Turn;
-
-/// Debt of time from which on the steps of peers are refused, in milliseconds.
-const SERVING_DEBT_MS_MAX: u64 = 100;
-/// The same for hints, whose sender pauses for longer after a refusal.
-const HINTS_DEBT_MS_MAX: u64 = 1_000;
 
 /// Maximum number of keys in an answer that are reported as unknown. If there are more, the answer says so with
 /// `hides_keys`.
@@ -47,6 +42,7 @@ const UNKNOWN_MAX: usize = 256;
 pub(crate) enum ExchangeRequest {
     Roots(crate::messages::peer::CompareRoots),
     Nodes(crate::messages::peer::CompareNodes),
+    Changes(crate::messages::peer::ListChanges),
     Reconcile(crate::messages::peer::Reconcile),
     Push(crate::messages::peer::Push),
     HandOver(crate::messages::peer::HandOver),
@@ -57,6 +53,7 @@ pub(crate) enum ExchangeRequest {
 pub(crate) enum Kind {
     Roots,
     Nodes,
+    Changes,
     Reconcile,
     Push,
 }
@@ -77,16 +74,11 @@ impl Kind {
         match self {
             Self::Roots => RootsCompared { time, result: Err(refusal) }.into(),
             Self::Nodes => NodesCompared { time, result: Err(refusal) }.into(),
+            Self::Changes => ChangesListed { time, result: Err(refusal) }.into(),
             Self::Reconcile => Reconciled { time, is_busy: true, result: Err(refusal) }.into(),
             Self::Push => Pushed { time, is_busy: true, result: Err(refusal) }.into(),
         }
     }
-}
-
-/// Whether the peer that compares a range is being refilled. While clients write, such a peer has some keys in every range. But only a
-/// refill asks for answers of this size.
-fn is_for_refill(items: &[u64], bytes_max: u32) -> bool {
-    items.is_empty() || bytes_max as usize == REFILL_ROW_BYTES_MAX
 }
 
 impl ExchangeRequest {
@@ -94,39 +86,35 @@ impl ExchangeRequest {
     pub(crate) fn first_comparisons(&self) -> &[(VnodeIndex, ConfigurationNumber)] {
         match self {
             Self::Roots(roots) => &roots.vnodes,
-            Self::Nodes(_) | Self::Reconcile(_) | Self::Push(_) | Self::HandOver(_) => &[],
+            Self::Nodes(_)
+            | Self::Changes(_)
+            | Self::Reconcile(_)
+            | Self::Push(_)
+            | Self::HandOver(_) => &[],
         }
     }
 
-    /// Whether the request waits for this node's share of the time. The peer sends it again soon. The last steps of a move
-    /// do not wait.
-    pub(crate) fn exceeds_share(&self, turn: &Turn<'_>, pacing: &mut Pacing) -> bool {
-        let now = turn.instant();
+    /// Whether the answer waits for this node's share of the time. The last steps of a move do not wait.
+    pub(crate) fn is_paced(&self, record: &ClusterRecord) -> bool {
         let vnode = match self {
-            Self::Reconcile(message) => {
-                if is_for_refill(&message.items, message.bytes_max) {
-                    pacing.share.on_refill(now);
-                }
-                message.vnode
-            }
+            Self::Reconcile(message) => message.vnode,
             Self::Push(message) => message.vnode,
-            Self::HandOver(_) => {
-                return pacing.share.ready_at(Work::Hints, now) > now.plus_ms(HINTS_DEBT_MS_MAX);
-            }
-            Self::Roots(_) | Self::Nodes(_) => return false,
+            Self::HandOver(_) => return true,
+            Self::Roots(_) | Self::Nodes(_) | Self::Changes(_) => return false,
         };
-        // With less debt, the peer's pause would last longer than the debt does.
-        pacing.share.ready_at(Work::Serving, now) > now.plus_ms(SERVING_DEBT_MS_MAX)
-            && turn
-                .cluster
-                .record()
-                .is_ok_and(|record| vnode.0 < record.vnodes.get() && !record.is_joint(vnode))
+        vnode.0 < record.vnodes.get() && !record.is_joint(vnode)
+    }
+
+    /// Whether the peer refills lost data. Older nodes do not say so.
+    pub(crate) fn is_for_refill(&self) -> bool {
+        matches!(self, Self::Reconcile(it) if it.is_refill.unwrap_or(it.items.is_empty()))
     }
 
     pub(crate) fn head(&self) -> &RepairHead {
         match self {
             Self::Roots(message) => &message.head,
             Self::Nodes(message) => &message.head,
+            Self::Changes(message) => &message.head,
             Self::Reconcile(message) => &message.head,
             Self::Push(message) => &message.head,
             Self::HandOver(message) => &message.head,
@@ -137,6 +125,7 @@ impl ExchangeRequest {
         match self {
             Self::Roots(_) => Kind::Roots,
             Self::Nodes(_) => Kind::Nodes,
+            Self::Changes(_) => Kind::Changes,
             Self::Reconcile(_) => Kind::Reconcile,
             Self::Push(_) | Self::HandOver(_) => Kind::Push,
         }
@@ -190,12 +179,27 @@ impl ExchangeRequest {
                     vnode: message.vnode,
                     floor: message.floor,
                     depth: message.depth,
+                    is_moving: record.is_moving_to(from, message.vnode),
                 };
                 Ok(StorageRequest::CompareNodes { level, theirs: message.nodes })
             }
+            Self::Changes(message) => {
+                check_vnode(message.vnode)?;
+                let count = leaves_of(record.vnodes, message.vnode).len() as u32;
+                if !message.leaves.iter().chain([&count]).is_sorted_by(|one, next| one < next) {
+                    return Err(NotServed::Malformed("leaves that its tree does not have"));
+                }
+                Ok(StorageRequest::Changes(ChangeSearch {
+                    vnode: message.vnode,
+                    placement: head.placement,
+                    floor: message.floor,
+                    leaves: message.leaves,
+                    bytes_max: (message.bytes_max as usize).min(CHANGES_BYTES_MAX),
+                }))
+            }
             Self::Reconcile(message) => {
                 check_vnode(message.vnode)?;
-                if message.items.len() > ITEMS_MAX {
+                if message.items.len().max(message.parts.len()) > ITEMS_MAX {
                     return Err(NotServed::Malformed("too many items"));
                 }
                 let (first, end) = vnode_range(record.vnodes, message.vnode);
@@ -214,6 +218,7 @@ impl ExchangeRequest {
                         floor: message.floor,
                         from: message.from,
                         to,
+                        parts: message.parts,
                     },
                     items: message.items,
                     rows_max: ROWS_MAX,
@@ -357,6 +362,9 @@ pub(crate) fn answer(
             NodesCompared { time, result: Ok(differ) }.into()
         }
         StorageAnswer::NodesCompared(None) => return Err("nodes that its tree does not have"),
+        StorageAnswer::Changes(leaves, has_more) => {
+            ChangesListed { time, result: Ok((leaves, has_more)) }.into()
+        }
         StorageAnswer::Reconciled(found) => {
             Reconciled { time, is_busy, result: Ok(differences(found)) }.into()
         }
@@ -434,12 +442,6 @@ pub(super) mod tests {
         record.tables.push(Table::new(TableId(2), "t", options));
         record.table_id_next = TableId(3);
         record
-    }
-
-    #[test]
-    fn a_refill_is_recognised_although_clients_have_written_to_its_range() {
-        let sizes = [super::super::BUSY_ROW_BYTES_MAX, REFILL_ROW_BYTES_MAX, ROW_BYTES_MAX];
-        assert_eq!(sizes.map(|it| is_for_refill(&[7], it as u32)), [false, true, false]);
     }
 
     #[test]

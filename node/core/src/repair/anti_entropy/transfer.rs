@@ -30,14 +30,17 @@ pub(crate) use super::job::JobResult;
 use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_row};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
-use super::{Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild};
+use super::{
+    JOURNAL_SINCE, Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild,
+};
 use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, StorageRequest};
 use crate::messages::peer::{
-    CompareRoots, DifferingRoots, NodesCompared, PeerMessage, Pushed, Reconciled, Refusal,
-    RepairHead, RootsCompared,
+    ChangesListed, CompareRoots, DifferingRoots, NodesCompared, PeerMessage, Pushed, Reconciled,
+    Refusal, RepairHead, RootsCompared,
 };
 use crate::random::Random;
+use crate::repair::window::RoundTrip;
 use crate::shard::pacing::Pacing;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -103,6 +106,7 @@ pub(crate) struct Transfers {
     bucket: Option<TokenBucket>,
     /// Until when peers are assumed to be busy with clients.
     busy_until: BTreeMap<NodeId, Instant>,
+    round_trips: BTreeMap<NodeId, RoundTrip>,
     /// Reports that [`Transfers::take_merged`] has not returned yet.
     merged: Vec<Merged>,
     /// Reports that [`Transfers::take_ended`] has not returned yet.
@@ -283,6 +287,7 @@ impl Transfers {
     /// The connection to a peer was lost: the transfers with it fail.
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         self.busy_until.remove(&node);
+        self.round_trips.remove(&node);
         let lost = self.running.keys().copied().filter(|id| id.peer == node);
         for id in lost.collect::<Vec<_>>() {
             let failure = Failure::Refused("the connection was lost".to_owned());
@@ -316,6 +321,10 @@ impl Transfers {
                 .continue_job(id, turn, pacing, |job, context| {
                     job.on_nodes_compared(differ, context)
                 }),
+            PeerMessage::ChangesListed(ChangesListed { result: Ok(listed), .. }) => self
+                .continue_job(id, turn, pacing, |job, context| {
+                    job.on_changes_listed(listed, context)
+                }),
             PeerMessage::Reconciled(Reconciled { result: Ok(differences), .. }) => {
                 let record = turn.cluster.consensus.current();
                 if record.is_none_or(|record| has_later_table(record, &differences.rows)) {
@@ -337,6 +346,7 @@ impl Transfers {
             }
             PeerMessage::RootsCompared(RootsCompared { result: Err(refusal), .. })
             | PeerMessage::NodesCompared(NodesCompared { result: Err(refusal), .. })
+            | PeerMessage::ChangesListed(ChangesListed { result: Err(refusal), .. })
             | PeerMessage::Reconciled(Reconciled { result: Err(refusal), .. })
             | PeerMessage::Pushed(Pushed { result: Err(refusal), .. }) => {
                 self.on_refused(id, refusal, turn.instant())
@@ -378,6 +388,10 @@ impl Transfers {
         if transfer.job.is_some() || positions.any(|at| *at > 0) {
             return Err(Failure::Malformed("roots that it was not asked for"));
         }
+        self.round_trips
+            .entry(id.peer)
+            .or_default()
+            .note(turn.instant().ms_since(transfer.pending.sent_at));
         let floor = compared.differ.first().map(|(_, floor)| *floor);
         let role = match transfer.purpose {
             Purpose::Fill | Purpose::Complete => Role::Learner,
@@ -419,7 +433,8 @@ impl Transfers {
         pacing: &mut Pacing,
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
-        let bytes_max = self.bytes_max(id, turn, pacing);
+        let bytes_max = self.window(id.peer, turn).message_bytes(self.count_with(id.peer));
+        let has_journal = turn.cluster.liveness.speaks(id.peer, JOURNAL_SINCE);
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         // Checked before the job sees the answer, so that an outdated transfer stores no more rows.
         if !transfer.is_current(id, turn) {
@@ -430,7 +445,7 @@ impl Transfers {
         let Some(job) = &mut transfer.job else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
-        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
+        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal })?;
         self.given_up
             .extend((job.is_damage_accepted && job.has_seen_damage).then_some(id.placement));
         let unknown = std::mem::take(&mut job.unknown);

@@ -3,6 +3,7 @@
 use quoit_ring::HybridTime;
 
 use super::pass::Pass;
+use crate::repair::window::RoundTrip;
 use crate::time::Instant;
 
 /// Pause after a failed pass, in milliseconds: the first one, and the longest. It doubles with each failure.
@@ -22,6 +23,7 @@ pub(super) struct Delivery {
     /// Until when the target is assumed to be busy with clients.
     pub(super) busy_until: Instant,
     pub(super) rate: Rate,
+    pub(super) round_trip: RoundTrip,
 }
 
 pub(super) enum State {
@@ -44,6 +46,7 @@ impl Delivery {
             back_off_ms: BACK_OFF_MS.0,
             busy_until: now,
             rate: Rate::default(),
+            round_trip: RoundTrip::default(),
         }
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Pass {
     /// not deleted if it is written again.
     pub(super) relayed: BTreeMap<Hint, Vec<NodeId>>,
     pub(super) step: Step,
+    /// The messages that are not answered yet, by number.
+    pub(super) sent: BTreeMap<u64, Sent>,
     pub(super) delivered: Vec<Hint>,
     pub(super) dropped: Vec<Hint>,
     /// Time of the last hint that was read.
@@ -38,14 +40,23 @@ pub(super) struct Group {
     pub(super) hints: VecDeque<Hint>,
 }
 
+/// A message with the rows of some hints.
+pub(super) struct Sent {
+    pub(super) to: NodeId,
+    pub(super) hints: Vec<Hint>,
+    pub(super) bytes: usize,
+    pub(super) at: Instant,
+    /// The pass fails if there is no answer by then.
+    pub(super) until: Instant,
+}
+
+/// What a pass waits for from the storage worker.
 #[derive(Default)]
 pub(super) enum Step {
     #[default]
     Next,
     /// The storage worker reads what the keys of the next hints hold.
     Reading,
-    /// The rows of these hints were sent to a node.
-    Sent { to: NodeId, number: u64, hints: Vec<Hint>, until: Instant },
     /// The storage worker merges the rows of these hints into this node's own data.
     Storing { hints: Vec<Hint> },
 }
@@ -56,15 +67,25 @@ impl Pass {
         *first = hint.time.min(*first);
     }
 
-    /// Ends the pass early. Hints that were not delivered stay in the queue.
+    /// The size of the rows that are under way.
+    pub(super) fn sent_bytes(&self) -> usize {
+        self.sent.values().map(|sent| sent.bytes).sum()
+    }
+
+    /// The step has failed, and so does the pass.
+    pub(super) fn fail_step(&mut self, hints: &mut Hints) {
+        if let Step::Storing { hints: batch } = std::mem::take(&mut self.step) {
+            batch.iter().for_each(|hint| self.leave(hint, hints));
+        }
+        self.fail(hints);
+    }
+
+    /// Ends the pass as soon as its step has. Hints that were not delivered stay in the queue.
     pub(super) fn fail(&mut self, hints: &mut Hints) {
         self.has_failed = true;
-        let sent = match std::mem::take(&mut self.step) {
-            Step::Sent { hints, .. } | Step::Storing { hints } => hints,
-            Step::Next | Step::Reading => Vec::new(),
-        };
+        let sent = std::mem::take(&mut self.sent).into_values().flat_map(|sent| sent.hints);
         let left = std::mem::take(&mut self.groups);
-        for hint in sent.into_iter().chain(left.into_iter().flat_map(|group| group.hints)) {
+        for hint in sent.chain(left.into_iter().flat_map(|group| group.hints)) {
             self.leave(&hint, hints);
         }
     }

@@ -9,16 +9,16 @@ use quoit_storage::store::{Hint, Mutation, Row};
 use super::Handoff;
 use super::delivery::{Delivery, State};
 use super::judgement::is_of_dropped_table;
-use super::pass::{Group, Step};
+use super::pass::{Group, Sent, Step};
 use crate::event::{CoreTask, Effect, StorageAnswer, StorageRequest};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{HandOver, Pushed, RepairHead};
-use crate::repair::anti_entropy::{PEER_BUSY_MS, large_row_ms, request_rebuild, serve};
+use crate::repair::anti_entropy::{PEER_BUSY_MS, ROWS_MAX, large_row_ms, request_rebuild, serve};
 use crate::repair::hints::{DropReason, HintQueue, Hints};
 use crate::shard::pacing::Pacing;
 use crate::turn::Turn;
 
-/// How long a receiver has to answer, in milliseconds. For a large row it has [`large_row_ms`] more. After that the pass
+/// How long a receiver has to answer, in milliseconds. For many or large rows it has [`large_row_ms`] more. After that the pass
 /// fails.
 const ANSWER_MS: u64 = 10_000;
 
@@ -44,7 +44,7 @@ impl Handoff {
                 let merged = outcomes.iter().map(serve::is_merged);
                 return pass.on_answered(turn.own(), batch.into_iter().zip(merged), turn, hints);
             }
-            _ => return pass.fail(hints),
+            _ => return pass.fail_step(hints),
         };
         pass.step = Step::Next;
         let Some(Group { placement, to, hints: batch }) = pass.groups.front_mut() else { return };
@@ -52,7 +52,11 @@ impl Handoff {
         let taken: Vec<Hint> = batch.drain(..read.min(batch.len())).collect();
         // The rows had no room in one message, so the keys that are left are read again later. Until then their old
         // hints cover all new writes.
-        for hint in batch.iter().filter(|hint| !pass.relayed.contains_key(*hint)) {
+        for hint in batch
+            .iter()
+            .take(ROWS_MAX - taken.len())
+            .filter(|hint| !pass.relayed.contains_key(*hint))
+        {
             hints.keep(hint);
         }
         if batch.is_empty() {
@@ -123,7 +127,7 @@ impl Handoff {
             serve::mutation_of(record, vnode, placement, serve::wire_row(row), None)
         };
         let mutations: Option<Vec<Mutation>> = rows.into_iter().map(mutation).collect();
-        let Some(mutations) = mutations else { return pass.fail(hints) };
+        let Some(mutations) = mutations else { return pass.fail_step(hints) };
         // The stand-ins are deleted after this.
         let request = StorageRequest::ApplyMany { mutations, is_synced: true };
         turn.outbox.ask_storage_for_core(CoreTask::Handoff { queue }, request);
@@ -145,8 +149,8 @@ impl Handoff {
         self.bucket.charge(bytes);
         pacing.charge_distance(to, bytes, turn);
         self.next = self.next.wrapping_add(1);
-        let until = now.plus_ms(ANSWER_MS + large_row_ms(bytes));
-        pass.step = Step::Sent { to, number: self.next, hints: batch, until };
+        let until = now.plus_ms(ANSWER_MS + large_row_ms(pass.sent_bytes() + bytes));
+        pass.sent.insert(self.next, Sent { to, hints: batch, bytes, at: now, until });
         if !turn.cluster.liveness.is_up(to) {
             return pass.fail(hints);
         }
@@ -168,15 +172,11 @@ impl Handoff {
     }
 
     fn awaiting(&self, from: NodeId, request: u64) -> Option<HintQueue> {
-        let asked = |delivery: &Delivery| match &delivery.state {
-            State::Passing(pass) => match pass.step {
-                Step::Sent { to, number, .. } => Some((to, number)),
-                Step::Next | Step::Reading | Step::Storing { .. } => None,
-            },
-            State::Idle | State::Reading | State::Deleting => None,
+        let has_asked = |delivery: &Delivery| match &delivery.state {
+            State::Passing(pass) => pass.sent.get(&request).is_some_and(|sent| sent.to == from),
+            State::Idle | State::Reading | State::Deleting => false,
         };
-        let mut deliveries = self.deliveries.iter();
-        let delivery = deliveries.find(|(_, delivery)| asked(delivery) == Some((from, request)));
+        let delivery = self.deliveries.iter().find(|(_, delivery)| has_asked(delivery));
         delivery.map(|(queue, _)| *queue)
     }
 
@@ -199,10 +199,7 @@ impl Handoff {
             delivery.busy_until = now.plus_ms(PEER_BUSY_MS);
         }
         let State::Passing(pass) = &mut delivery.state else { return };
-        let count = match &pass.step {
-            Step::Sent { hints: batch, .. } => batch.len(),
-            Step::Next | Step::Reading | Step::Storing { .. } => return,
-        };
+        let count = pass.sent[&request].hints.len();
         let merged = match answer.result {
             Ok(merged) if merged.len() == count => merged,
             Ok(_) => {
@@ -211,8 +208,10 @@ impl Handoff {
             }
             Err(_) => return pass.fail(hints),
         };
-        let Step::Sent { hints: batch, .. } = std::mem::take(&mut pass.step) else { return };
+        let Some(Sent { hints: batch, at, .. }) = pass.sent.remove(&request) else { return };
+        delivery.round_trip.note(now.ms_since(at));
+        let before = pass.delivered.len();
         pass.on_answered(from, batch.into_iter().zip(merged), turn, hints);
-        delivery.rate.add(pass.delivered.len(), now);
+        delivery.rate.add(pass.delivered.len() - before, now);
     }
 }

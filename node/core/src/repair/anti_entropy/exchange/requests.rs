@@ -3,7 +3,7 @@
 
 use quoit_ring::{Placement, VnodeIndex};
 
-use super::{Exchange, Requester};
+use super::{Exchange, Requester, is_bulk};
 use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
@@ -24,7 +24,7 @@ impl Exchange {
 
     /// When the next deadline ends or the next held message may be sent.
     pub(in super::super) fn next_deadline(&self) -> Option<Instant> {
-        self.pending().filter_map(PendingRequest::next_deadline).min()
+        self.pending().filter_map(PendingRequest::next_deadline).chain(self.look_at).min()
     }
 
     fn pending(&self) -> impl Iterator<Item = &PendingRequest> {
@@ -120,6 +120,14 @@ impl Exchange {
         let Some(pending) = self.pending_of(requester) else {
             return self.begin_work(context, turn);
         };
+        if let Some(PeerMessage::Push(push)) = &pending.sent
+            && !is_other_record
+            && is_bulk(push)
+        {
+            let vnode = push.vnode;
+            self.stand_back(vnode, turn);
+            return self.begin_work(context, turn);
+        }
         if pending.on_temporary_refusal(is_other_record, RESEND_MS, turn.instant()) {
             return Ok(());
         }
@@ -138,6 +146,7 @@ pub(super) fn refusal_of(message: &PeerMessage) -> Option<&Refusal> {
     match message {
         PeerMessage::RootsCompared(answer) => answer.result.as_ref().err(),
         PeerMessage::NodesCompared(answer) => answer.result.as_ref().err(),
+        PeerMessage::ChangesListed(answer) => answer.result.as_ref().err(),
         PeerMessage::Reconciled(answer) => answer.result.as_ref().err(),
         PeerMessage::Pushed(answer) => answer.result.as_ref().err(),
         _ => None,
@@ -148,6 +157,7 @@ fn head_of(message: &mut PeerMessage) -> Option<&mut RepairHead> {
     match message {
         PeerMessage::CompareRoots(message) => Some(&mut message.head),
         PeerMessage::CompareNodes(message) => Some(&mut message.head),
+        PeerMessage::ListChanges(message) => Some(&mut message.head),
         PeerMessage::Reconcile(message) => Some(&mut message.head),
         PeerMessage::Push(message) => Some(&mut message.head),
         _ => None,

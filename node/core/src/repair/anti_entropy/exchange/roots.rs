@@ -52,10 +52,6 @@ impl Exchange {
             }
             None => firsts.map(|first| (first, count(first))).collect(),
         };
-        // Exchanges with different peers begin at different virtual nodes. So a replica that lacks a lot of data
-        // receives different parts of it from each peer, and not the same part from all of them.
-        let members = record.members.len().max(1);
-        self.chunks.rotate_left(self.rank % members * self.chunks.len() / members);
     }
 
     /// Reads this node's roots of the next chunk.
@@ -122,7 +118,6 @@ impl Exchange {
         if !differ.keys().chain(&distrusted).all(is_there) {
             return Err(Failure::Malformed("roots that it was not asked for"));
         }
-        let mut waiting = Vec::new();
         for (position, vnode) in (0..).zip(&self.shared[first..first + count]) {
             if !self.is_current(*vnode, record) {
                 self.done += 1;
@@ -140,17 +135,15 @@ impl Exchange {
                     .copied(),
             };
             match differ.get(&position) {
-                Some(floor) => waiting.push((*vnode, *floor, result)),
+                // The peer's refill fetches this, and brings what only the peer has.
+                Some(_) if result.is_scattered && !result.is_trusted => self.done += 1,
+                Some(floor) => self.waiting.push_back((*vnode, *floor, result)),
                 None => {
                     self.done += 1;
                     self.report_merged(*vnode, result, context);
                 }
             }
         }
-        // As in `begin_placement`: exchanges with different peers begin with different virtual nodes.
-        let shift = self.rank * 7 % waiting.len().max(1);
-        waiting.rotate_left(shift);
-        self.waiting.extend(waiting);
         Ok(())
     }
 }

@@ -1,9 +1,12 @@
-//! The second half of a job: compares keys, range by range, and merges the differences in both directions.
+//! The last step of a job: compares keys, range by range, and merges the differences in both directions.
 //!
 //! For each part of a range:
 //! 1. The storage worker reads a digest of every key here, and the peer compares the digests with its own.
 //! 2. The peer answers with the rows that it holds differently, and these are merged here.
 //! 3. Keys that the peer lacks, or that changed by the merge, are pushed to the peer.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -11,7 +14,7 @@ use bytes::Bytes;
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{MutationOutcome, Range, Row, Survey};
+use quoit_storage::store::{KeySpan, MutationOutcome, Range, Row, Survey};
 
 use super::{Failure, Job, JobContext, JobResult, Role, State, Step, bytes_of_row};
 use crate::event::StorageRequest;
@@ -45,17 +48,32 @@ pub(super) struct Merging {
 
 impl Job {
     /// Reads the digests of the next part of the ranges. After the last one the job is done.
-    pub(super) fn survey(&mut self, record: &ClusterRecord) -> Step {
-        let Some((from, to)) = self.ranges.front().cloned() else {
+    pub(super) fn survey(&mut self, context: &JobContext<'_>) -> Step {
+        self.part_count = if context.has_journal { self.items_max } else { 1 };
+        let Some(((from, to), parts)) = self.step_range() else {
             let is_gathered = self.result.is_gathered && !self.has_met_damage;
             let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
             return Step::Done(JobResult { is_gathered, lacks_only_damaged, ..self.result });
         };
         self.state = State::Surveying;
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
-        let range =
-            Range { vnode, placement, rescaled: record.rescaled_placements(), floor, from, to };
+        let range = Range {
+            vnode,
+            placement,
+            rescaled: context.record.rescaled_placements(),
+            floor,
+            from,
+            to,
+            parts,
+        };
         Step::Storage(StorageRequest::Survey { range, items_max: self.items_max })
+    }
+
+    /// The keys from the first to the last range of the present step, and these ranges if there are several.
+    fn step_range(&self) -> Option<(KeySpan, Vec<KeySpan>)> {
+        let parts: Vec<KeySpan> = self.ranges.iter().take(self.part_count).cloned().collect();
+        let whole = (parts.first()?.0.clone(), parts.last()?.1.clone());
+        Some((whole, if parts.len() > 1 { parts } else { Vec::new() }))
     }
 
     /// Whether any of these keys may belong to the job's placement. A store cannot read the label of a damaged key, so
@@ -75,15 +93,16 @@ impl Job {
 
     /// Sends the digests to the peer.
     pub(super) fn on_surveyed(&mut self, survey: Survey, context: &JobContext<'_>) -> Step {
-        let Some((from, end)) = self.ranges.front().cloned() else {
+        let Some(((from, end), mut parts)) = self.step_range() else {
             unreachable!("a range is being gone through");
         };
+        let to = survey.until.or(end);
         if self.role == Role::FormerOwner && survey.items.is_empty() {
             // There is nothing to send. The peer would answer with everything that it holds here.
-            self.advance_to(survey.until);
-            return self.survey(context.record);
+            self.advance_to(to);
+            return self.survey(context);
         }
-        let to = survey.until.or(end);
+        parts.retain(|(from, _)| to.as_ref().is_none_or(|to| from < to));
         // Damaged keys of a former owner cannot be sent, now or later, so they do not keep it from giving up its data.
         if self.role != Role::FormerOwner {
             let unknown = survey.unknown.keys.iter().map(StoredKey::bytes);
@@ -103,6 +122,10 @@ impl Job {
             to: to.clone(),
             items: survey.items.iter().map(|(_, digest)| *digest).collect(),
             bytes_max: u32::try_from(context.bytes_max).unwrap_or(u32::MAX),
+            is_refill: context
+                .has_journal
+                .then_some(self.role == Role::Owner && !survey.is_trusted),
+            parts,
         };
         let (items, floor) = (survey.items, survey.floor);
         self.state = State::Reconciling(Surveyed { items, floor, from, to });
@@ -135,12 +158,16 @@ impl Job {
         if !differences.rows.iter().all(|(key, _)| is_inside(key)) {
             return Err(Failure::Malformed("keys outside the range that was asked for"));
         }
-        // A full answer shows how many keys fit into one. Otherwise the next one may have room for more.
+        // A full answer shows how many keys fit into one. Otherwise the next one has room for more.
+        let bytes: usize = differences.rows.iter().map(bytes_of_row).sum();
         let fitting = match until {
-            Some(_) => items.partition_point(|(key, _)| is_inside(key.bytes())),
-            None => self.items_max,
+            Some(_) => usize::max(
+                items.partition_point(|(key, _)| is_inside(key.bytes())),
+                self.ranges.partition_point(|(first, _)| is_inside(first)),
+            ),
+            None => self.items_max * (context.bytes_max / bytes.max(1)).clamp(1, 8),
         };
-        self.items_max = (fitting + fitting / 2).clamp(ITEMS_MIN, ITEMS_MAX);
+        self.items_max = (fitting + fitting / 8).clamp(ITEMS_MIN, ITEMS_MAX);
         self.result.is_trusted &= differences.is_trusted;
         let has_unknown = self.compares_any(differences.unknown.iter(), record);
         // A learner copies such keys after the job, because rebuilds do not reach it.
@@ -230,14 +257,12 @@ impl Job {
 
     /// Removes what was compared, up to `end`, from the ranges.
     fn advance_to(&mut self, end: Option<Bytes>) {
-        let Some((from, to)) = self.ranges.front_mut() else {
-            unreachable!("a range is being gone through");
-        };
-        match end {
-            Some(end) if to.as_ref().is_none_or(|to| end < *to) => *from = end,
-            Some(_) | None => {
-                self.ranges.pop_front();
-            }
+        let Some(end) = end else { return self.ranges.clear() };
+        self.ranges.drain(
+            ..self.ranges.partition_point(|(_, to)| to.as_ref().is_some_and(|to| *to <= end)),
+        );
+        if let Some((from, _)) = self.ranges.front_mut().filter(|(from, _)| *from < end) {
+            *from = end;
         }
     }
 
@@ -291,7 +316,7 @@ impl Job {
         };
         let left: VecDeque<StoredKey> = left.into_iter().filter(is_sent).collect();
         if left.is_empty() {
-            return self.survey(context.record);
+            return self.survey(context);
         }
         let keys = left.iter().take(ROWS_MAX).cloned().collect();
         self.state = State::Gathering(left);
@@ -346,153 +371,4 @@ impl Job {
 /// Whether a key belongs to no table of this record.
 fn is_of_no_table(record: &ClusterRecord, key: &Bytes) -> bool {
     StoredKey::from_bytes(key.clone()).is_ok_and(|key| record.table_by_id(key.table()).is_none())
-}
-
-#[cfg(test)]
-mod tests {
-    use quoit_ring::{TableId, VnodeIndex};
-
-    use super::*;
-    use crate::messages::peer::RepairHead;
-    use crate::repair::anti_entropy::serve::tests::record;
-
-    const WHOLE: JobResult = JobResult {
-        is_gathered: true,
-        lacks_only_damaged: false,
-        is_trusted: true,
-        is_scattered: true,
-        catches_up_to: None,
-    };
-
-    const EQUAL: RangeDifferences = RangeDifferences {
-        rows: Vec::new(),
-        unmatched: Vec::new(),
-        until: None,
-        unknown: Vec::new(),
-        hides_keys: false,
-        floor: HybridTime::ZERO,
-        is_trusted: true,
-    };
-
-    fn context(record: &ClusterRecord) -> JobContext<'_> {
-        let head = RepairHead {
-            epoch: record.epoch,
-            placement: 3.into(),
-            time: HybridTime::ZERO,
-            deadline_ms: 1_000,
-            configuration: None,
-        };
-        JobContext { record, head, bytes_max: 1 }
-    }
-
-    fn key(record: &ClusterRecord, table: u32) -> StoredKey {
-        StoredKey::new(record.token(b"k"), TableId(table), b"k", b"").expect("short")
-    }
-
-    #[test]
-    fn rows_of_dropped_tables_and_of_tables_that_only_the_peer_knows_are_skipped() {
-        let record = record();
-        let row = |table| (key(&record, table).bytes().clone(), (Bytes::new(), Vec::new()));
-        let mut job = Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE);
-        job.ranges.push_back((Bytes::new(), None));
-        let (items, floor, from, to) = (Vec::new(), HybridTime::ZERO, Bytes::new(), None);
-        job.state = State::Reconciling(Surveyed { items, floor, from, to });
-        let differences = RangeDifferences { rows: [1, 2, 3].map(row).to_vec(), ..EQUAL };
-        let step = job.on_differences(differences, &context(&record));
-        let Ok(Step::Storage(StorageRequest::ApplyMany { mutations, .. })) = step else {
-            panic!("the peer has done nothing wrong");
-        };
-        assert_eq!(mutations.len(), 1);
-        assert_eq!(mutations[0].key.table(), TableId(2));
-    }
-
-    /// The keys that a job surveys in a range of 20,000, and its steps. Each answer is full after 20 of the first `stale` keys.
-    fn surveyed_and_steps(stale: usize) -> (usize, usize) {
-        let record = record();
-        let key = |at: u32| StoredKey::new(record.token(b"k"), TableId(2), b"k", &at.to_be_bytes());
-        let keys = Vec::from_iter((0..20_000).map(|at| (key(at).expect("short"), 1)));
-        let bytes_at = |at: usize| keys.get(at).map(|(key, _)| key.bytes().clone());
-        let mut job = Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE);
-        job.ranges.push_back((Bytes::new(), None));
-        let (mut step, mut surveyed, mut steps) = (job.survey(&record), 0, 0);
-        while let Step::Storage(StorageRequest::Survey { range, items_max }) = step {
-            let first = keys.partition_point(|(key, _)| *key.bytes() < range.from);
-            let end = keys.len().min(first + items_max);
-            let survey = Survey {
-                items: keys[first..end].to_vec(),
-                until: bytes_at(end),
-                ..Survey::default()
-            };
-            job.on_surveyed(survey, &context(&record));
-            let until = bytes_at(first + 20).filter(|_| first + 20 < end.min(stale));
-            step = job
-                .on_differences(RangeDifferences { until, ..EQUAL }, &context(&record))
-                .expect("it is valid");
-            (surveyed, steps) = (surveyed + end - first, steps + 1);
-        }
-        (surveyed, steps)
-    }
-
-    #[test]
-    fn a_stale_range_is_surveyed_less_than_twice_and_equal_keys_take_few_steps() {
-        assert!((20_000..40_000).contains(&surveyed_and_steps(20_000).0));
-        assert!(surveyed_and_steps(100).1 < 25);
-    }
-
-    #[test]
-    fn the_row_of_an_incomplete_key_proves_no_deletions() {
-        let (record, floor) = (record(), HybridTime(9));
-        let key = key(&record, 2);
-        let merged = MutationOutcome::Older(floor);
-        for (outcome, authority) in [(merged, Some(floor)), (MutationOutcome::Incomplete, None)] {
-            let mut job = Job::new(VnodeIndex(0), 3.into(), floor, WHOLE);
-            job.authority = Some(floor);
-            let merged = vec![(key.clone(), Bytes::new(), true)];
-            let merging = Merging { merged, to_push: VecDeque::new() };
-            job.on_merged(merging, &[outcome], &context(&record)).expect("it is merged");
-            let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
-            let step = job.on_gathered([key.clone()].into(), 1, rows, &context(&record));
-            let Step::Peer { message: crate::messages::peer::PeerMessage::Push(push), .. } = step
-            else {
-                panic!("the peer lacks the row");
-            };
-            assert_eq!(push.authority, authority);
-        }
-    }
-
-    #[test]
-    fn a_row_proves_no_deletions_if_data_was_lost_after_the_survey() {
-        let (record, floor) = (record(), HybridTime(9));
-        let key = key(&record, 2);
-        for is_complete in [true, false] {
-            let mut job = Job::new(VnodeIndex(0), 3.into(), floor, WHOLE);
-            (job.authority, job.state) = (Some(floor), State::Gathering([key.clone()].into()));
-            let rows = vec![Row { key: key.clone(), set: Bytes::new(), values: Vec::new() }];
-            let answer = crate::event::StorageAnswer::Gathered(1, rows, is_complete);
-            let step = job.on_storage(answer, &context(&record));
-            let Ok(Step::Peer { message: crate::messages::peer::PeerMessage::Push(push), .. }) =
-                step
-            else {
-                panic!("the peer lacks the row");
-            };
-            assert_eq!(push.authority, Some(floor).filter(|_| is_complete));
-        }
-    }
-
-    #[test]
-    fn a_key_that_a_promise_keeps_from_being_merged_is_rebuilt() {
-        let record = record();
-        let key = key(&record, 2);
-        for (role, is_gathered) in [(Role::Owner, false), (Role::Learner, true)] {
-            let mut job =
-                Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE).with_role(role);
-            let merged = vec![(key.clone(), Bytes::new(), true)];
-            let merging = Merging { merged, to_push: VecDeque::new() };
-            let outcome = MutationOutcome::Blocked(key.clone());
-            let step = job.on_merged(merging, &[outcome], &context(&record));
-            let Ok(Step::Done(result)) = step else { panic!("nothing is left to compare") };
-            assert_eq!(result, JobResult { is_gathered, ..WHOLE });
-            assert_eq!(job.unknown, [(role == Role::Learner, key.clone())]);
-        }
-    }
 }

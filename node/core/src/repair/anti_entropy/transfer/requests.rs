@@ -9,7 +9,8 @@ use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{PeerMessage, Refusal};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::{PendingRequest, bytes_of_rows};
-use crate::repair::anti_entropy::{BUSY_ROW_BYTES_MAX, ROW_BYTES_MAX, STEP_MS, TokenBucket};
+use crate::repair::anti_entropy::{STEP_MS, TokenBucket};
+use crate::repair::window::Window;
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
@@ -17,8 +18,6 @@ use crate::turn::Turn;
 
 /// How long after a temporary refusal a message is sent again, in milliseconds.
 pub(super) const RESEND_MS: u64 = 50;
-/// Maximum size of the rows in a message while clients are active and a joint configuration waits for them.
-const URGENT_ROW_BYTES_MAX: usize = 256 << 10;
 
 impl Transfers {
     /// When [`Transfers::on_deadline`] is to be called.
@@ -160,13 +159,14 @@ impl Transfers {
             || pacing.foreground.is_busy(now)
     }
 
-    /// About how many bytes of rows a message may have. Merging them must not delay the writes of clients.
-    pub(super) fn bytes_max(&self, id: TransferId, turn: &Turn<'_>, pacing: &Pacing) -> usize {
-        let purpose = self.running.get(&id).map(|transfer| transfer.purpose);
-        match (self.is_busy(id.peer, turn, pacing), purpose) {
-            (false, _) => ROW_BYTES_MAX,
-            (true, Some(purpose)) if purpose.is_urgent() => URGENT_ROW_BYTES_MAX,
-            (true, _) => BUSY_ROW_BYTES_MAX,
-        }
+    /// What may be under way to a peer.
+    pub(super) fn window(&self, peer: NodeId, turn: &Turn<'_>) -> Window {
+        let round_trip = self.round_trips.get(&peer).copied().unwrap_or_default();
+        round_trip.window(turn.cluster.config.copy_bytes_per_second, peer, turn.cluster)
+    }
+
+    /// The number of transfers with a peer that keeps the way to it busy.
+    pub(crate) fn count_max(&self, peer: NodeId, turn: &Turn<'_>) -> usize {
+        self.window(peer, turn).jobs
     }
 }

@@ -1,0 +1,74 @@
+//! Exchanges take turns, so that a replica gets what it lacks once, and not from each peer and in both directions.
+//!
+//! - A node runs one job for a virtual node at a time. The next peer's job finds little left.
+//! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it.
+//! - A node refuses a large push of what it is about to fetch, which takes fewer reads. The sender's exchange then stands back for a
+//!   while. Meanwhile it refuses no push itself, so two replicas that both lack much do not wait for each other.
+
+use quoit_ring::{Placement, VnodeIndex};
+
+use super::Exchange;
+use crate::messages::peer::Push;
+use crate::repair::anti_entropy::ExchangeContext;
+use crate::repair::anti_entropy::job::bytes_of_row;
+use crate::time::Instant;
+use crate::turn::Turn;
+
+/// A push is large from this number of rows on, or from this number of bytes.
+const BULK: (usize, usize) = (32, 256 << 10);
+/// How long an exchange stands back for the first time, and at most, in milliseconds. The time doubles.
+const STAND_BACK_MS: (u64, u64) = (500, 16_000);
+/// How often an exchange looks whether another one's job has ended, in milliseconds.
+const LOOK_MS: u64 = 50;
+
+pub(in super::super) fn is_bulk(push: &Push) -> bool {
+    push.rows.len() >= BULK.0 || push.rows.iter().map(bytes_of_row).sum::<usize>() >= BULK.1
+}
+
+impl Exchange {
+    /// The virtual nodes for which no other exchange begins a job now.
+    pub(in super::super) fn claims(&self) -> impl Iterator<Item = VnodeIndex> {
+        self.jobs.keys().copied()
+    }
+
+    /// Whether the exchange compares a virtual node now or later, and does not stand back.
+    pub(in super::super) fn will_fetch(
+        &self,
+        vnode: VnodeIndex,
+        placement: Placement,
+        now: Instant,
+    ) -> bool {
+        let mut chunks = self.chunks.iter().chain(&self.comparing);
+        self.stands_back_until <= now
+            && self.placements.front() == Some(&placement)
+            && (self.jobs.contains_key(&vnode)
+                || self.waiting.iter().any(|(waiting, ..)| *waiting == vnode)
+                || chunks.any(|(first, count)| self.shared[*first..][..*count].contains(&vnode)))
+    }
+
+    /// The position of the first waiting virtual node whose job may begin. If all must wait, plans the next look.
+    pub(super) fn next_waiting(
+        &mut self,
+        context: &ExchangeContext<'_>,
+        now: Instant,
+    ) -> Option<usize> {
+        let free = self.waiting.iter().position(|(vnode, ..)| !context.claimed.contains(vnode));
+        let next = free.filter(|_| self.stands_back_until <= now);
+        self.look_at = (next.is_none() && !self.waiting.is_empty())
+            .then(|| self.stands_back_until.max(now.plus_ms(LOOK_MS)));
+        next
+    }
+
+    /// The peer has refused a large push. The job begins anew after a pause.
+    pub(super) fn stand_back(&mut self, vnode: VnodeIndex, turn: &Turn<'_>) {
+        let Some((job, _)) = self.jobs.remove(&vnode) else { return };
+        self.transferred = self.transferred.plus(job.transferred);
+        self.waiting.push_back((vnode, job.floor, job.result));
+        if self.stands_back_until <= turn.instant() {
+            self.stand_back_ms = (2 * self.stand_back_ms).clamp(STAND_BACK_MS.0, STAND_BACK_MS.1);
+            // If both have refused, one of them must come back first.
+            let pause_ms = self.stand_back_ms / if turn.own() < self.peer { 2 } else { 1 };
+            self.stands_back_until = turn.instant().plus_ms(pause_ms);
+        }
+    }
+}
