@@ -1,6 +1,9 @@
 //! Attempts that stay without an answer. A node that was killed is silent until its connection times out, which takes
 //! as long as most operations may.
 
+use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
+use quoit_protocol::{ClientRequest, Write};
+
 use crate::pending::Phase;
 use crate::{Effect, Instant, OperationId, Session};
 
@@ -22,6 +25,9 @@ impl Session {
         if !self.operations[&id].operation.request.is_hedged() {
             return self.leave_silent_node(now, id, effects);
         }
+        if let Some(until) = self.queued_until(id).filter(|until| *until > now) {
+            return self.set_operation_timer(id, until);
+        }
         if let Some(&request) = self.operations[&id].open.last() {
             self.note_unanswered(now, request);
         }
@@ -36,6 +42,20 @@ impl Session {
             let timer = pending.second_node_at(now);
             self.set_operation_timer(id, timer);
         }
+    }
+
+    /// Until when a large write counts as waiting behind others, because its node keeps answering. A hedge would lengthen the queues.
+    fn queued_until(&self, id: OperationId) -> Option<Instant> {
+        let pending = &self.operations[&id];
+        let ClientRequest::Write(Write { value: Some(value), .. }) =
+            &pending.operation.request.message
+        else {
+            return None;
+        };
+        let node = self.attempts.get(pending.open.last()?)?.node;
+        let answered_at = self.peers.nodes.get(&node)?.time_told_at?;
+        (value.len() > SHARED_STREAM_BODY_BYTES_MAX)
+            .then(|| answered_at.plus_us(pending.hedge_after_us()))
     }
 
     /// Notes in the trail that an attempt has no answer, and puts its node last if the attempt is old.

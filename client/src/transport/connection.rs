@@ -1,9 +1,12 @@
 //! One QUIC connection: a task that opens it, writes the frames that the driver has queued, and reads the
 //! responses.
 //!
-//! Small frames share one long-lived bidirectional stream. Each large frame gets a stream of its own, so that it
-//! does not delay others. To save writes, the task lets other tasks run before it takes the queue, and then takes
+//! Small frames share one long-lived bidirectional stream. Large frames go on other streams, so that they
+//! do not delay others. To save writes, the task lets other tasks run before it takes the queue, and then takes
 //! all of it.
+
+#[cfg(test)]
+mod tests;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +15,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, Endpoint, ReadError, RecvStream, SendStream, WriteError};
 use quoit_protocol::frame::{
-    BODY_BYTES_MAX, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
+    BODY_BYTES_MAX, FRAME_SERIES_SINCE, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_quic::{let_others_run, with_dates};
@@ -98,11 +101,13 @@ pub(crate) struct Outgoing {
 struct Queue {
     /// Frames for the shared stream.
     shared: BytesMut,
-    /// Large frames. Each goes on a stream of its own.
+    /// Large frames.
     large: Vec<Bytes>,
     /// Number of bytes that were queued and not written yet.
     bytes: usize,
     closed: Option<String>,
+    /// The protocol of the connection; 0 before the node's welcome.
+    version: u16,
 }
 
 impl Outgoing {
@@ -138,8 +143,11 @@ impl Outgoing {
         self.changed.notify_one();
     }
 
-    fn written(&self, bytes: usize) {
+    async fn write(&self, stream: &mut SendStream, frames: Bytes) -> Result<(), WriteError> {
+        let bytes = frames.len();
+        stream.write_chunk(frames).await?;
         self.queue().bytes -= bytes;
+        Ok(())
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -226,12 +234,14 @@ async fn converse(
     outgoing: &Arc<Outgoing>,
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
+    let ((large_frames, queued), mut large) = (mpsc::unbounded_channel(), None);
     let ended = tokio::select! {
-        ended = write(connection, &mut send, outgoing) => ended,
-        ended = read_shared(id, &mut receive, events) => ended,
+        ended = write(&mut send, large_frames, outgoing) => ended,
+        Err(error) = write_large(connection, &mut large, queued, outgoing) => unwritten(&error),
+        ended = read_shared(id, &mut receive, outgoing, events) => ended,
         ended = read_large(id, connection, events) => ended,
     };
-    // Both streams must exist until here. Dropping a stream earlier sends its end to the node, and the packet that
+    // All streams must exist until here. Dropping a stream earlier sends its end to the node, and the packet that
     // closes the connection then waits for congestion control.
     match &ended {
         EndReason::Closed(reason) => close(connection, reason).await,
@@ -310,51 +320,56 @@ fn is_crypto(code: quinn::TransportErrorCode) -> bool {
 }
 
 async fn write(
-    connection: &Connection,
     shared: &mut SendStream,
-    outgoing: &Arc<Outgoing>,
+    large_frames: mpsc::UnboundedSender<Bytes>,
+    outgoing: &Outgoing,
 ) -> EndReason {
-    let mut writers = JoinSet::new();
     loop {
         let (frames, large) = match outgoing.take().await {
             Ok(taken) => taken,
             Err(reason) => return EndReason::Closed(reason),
         };
-        while writers.try_join_next().is_some() {}
-        for frame in large {
-            writers.spawn(write_large(connection.clone(), frame, Arc::clone(outgoing)));
-        }
-        let length = frames.len();
-        match shared.write_chunk(frames).await {
-            Ok(()) => outgoing.written(length),
-            Err(WriteError::ConnectionLost(_)) => return EndReason::Lost,
-            Err(error) => {
-                return EndReason::Broken(format!("the stream cannot be written: {error}"));
-            }
+        // The receiver lives as long as this function runs.
+        large.into_iter().for_each(|frame| drop(large_frames.send(frame)));
+        if let Err(error) = outgoing.write(shared, frames).await {
+            return unwritten(&error);
         }
     }
 }
 
-/// Writes a large frame on a stream of its own. If the node refuses the stream, the request stays unanswered, and
-/// the session's timeouts handle that.
-async fn write_large(connection: Connection, frame: Bytes, outgoing: Arc<Outgoing>) {
-    let length = frame.len();
-    let result = async {
-        let mut stream = connection.open_uni().await?;
-        stream.write_chunk(frame).await?;
-        stream.finish()?;
-        Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
-    };
-    if let Err(error) = result.await {
-        tracing::debug!(%error, "a large request was not written");
+/// Writes the large frames one after the other: to one stream, or for an older node each to its own.
+async fn write_large(
+    connection: &Connection,
+    open: &mut Option<SendStream>,
+    mut frames: mpsc::UnboundedReceiver<Bytes>,
+    outgoing: &Outgoing,
+) -> Result<(), WriteError> {
+    while let Some(frame) = frames.recv().await {
+        let stream = match open {
+            Some(stream) => stream,
+            None => open.insert(connection.open_uni().await?),
+        };
+        outgoing.write(stream, frame).await?;
+        if outgoing.queue().version < FRAME_SERIES_SINCE {
+            // Dropping a stream finishes it.
+            *open = None;
+        }
     }
-    outgoing.written(length);
+    Ok(())
+}
+
+fn unwritten(error: &WriteError) -> EndReason {
+    match error {
+        WriteError::ConnectionLost(_) => EndReason::Lost,
+        error => EndReason::Broken(format!("a stream cannot be written: {error}")),
+    }
 }
 
 /// Reads the shared stream. Responses that arrive together are passed on together.
 async fn read_shared(
     id: ConnectionId,
     stream: &mut RecvStream,
+    outgoing: &Outgoing,
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
     let mut buffer = BytesMut::new();
@@ -369,6 +384,9 @@ async fn read_shared(
             Ok(responses) => responses,
             Err(what) => return EndReason::Broken(what),
         };
+        if let Some((_, ClientResponse::Welcome(welcome))) = responses.first() {
+            outgoing.queue().version = welcome.version;
+        }
         if !responses.is_empty()
             && events.send(LinkEvent::Received { id, responses }).await.is_err()
         {
@@ -430,82 +448,5 @@ fn take_responses(buffer: &mut BytesMut) -> Result<Vec<(u64, ClientResponse)>, S
         let response = ClientResponse::read(&frame)
             .map_err(|error| format!("the node has sent an invalid response: {error}"))?;
         responses.push((frame.request, response));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::any::Any;
-    use std::sync::atomic::{AtomicU64, Ordering};
-
-    use quinn::TransportConfig;
-    use quinn::congestion::{Controller, ControllerFactory};
-
-    use super::*;
-    use crate::transport::loopback;
-
-    /// A congestion window that the test sets, in bytes.
-    #[derive(Clone)]
-    struct Window(Arc<AtomicU64>);
-
-    impl ControllerFactory for Window {
-        fn build(self: Arc<Self>, _: std::time::Instant, _: u16) -> Box<dyn Controller> {
-            Box::new(Self::clone(&self))
-        }
-    }
-
-    impl Controller for Window {
-        fn on_congestion_event(
-            &mut self,
-            _: std::time::Instant,
-            _: std::time::Instant,
-            _: bool,
-            _: u64,
-        ) {
-        }
-
-        fn on_mtu_update(&mut self, _: u16) {}
-
-        fn window(&self) -> u64 {
-            self.0.load(Ordering::Relaxed)
-        }
-
-        fn clone_box(&self) -> Box<dyn Controller> {
-            Box::new(self.clone())
-        }
-
-        fn initial_window(&self) -> u64 {
-            self.window()
-        }
-
-        fn into_any(self: Box<Self>) -> Box<dyn Any> {
-            self
-        }
-    }
-
-    #[tokio::test]
-    async fn a_node_learns_that_the_client_closes_even_if_the_congestion_window_is_full() {
-        let window = Window(Arc::new(AtomicU64::new(1 << 20)));
-        let mut transport = TransportConfig::default();
-        transport.congestion_controller_factory(Arc::new(window.clone()));
-        let pair = loopback::connect(Some(transport)).await;
-
-        // Exchange a byte, so that nothing is left to be sent.
-        let (mut send, mut receive) = pair.client.open_bi().await.unwrap();
-        send.write_all(b"?").await.unwrap();
-        let (mut answers, mut questions) = pair.node.accept_bi().await.unwrap();
-        questions.read_chunk(1, true).await.unwrap();
-        answers.write_all(b"!").await.unwrap();
-        receive.read_chunk(1, true).await.unwrap();
-
-        window.0.store(1, Ordering::Relaxed);
-        let outgoing = Arc::new(Outgoing::default());
-        outgoing.close("the client is closed".to_owned());
-        let (events, _events) = mpsc::channel(1);
-        converse(ConnectionId::main(LinkId(1)), &pair.client, send, receive, &outgoing, &events)
-            .await;
-        // Without the packet, the idle timeout would end the connection.
-        let end = pair.node.closed().await;
-        assert!(matches!(end, ConnectionError::ApplicationClosed(_)), "{end}");
     }
 }

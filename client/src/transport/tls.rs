@@ -25,7 +25,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Time without any packet after which a connection is lost. It also limits the handshake.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of streams that a node may have open to the client. Each carries one large response.
-const INCOMING_STREAMS_MAX: u32 = 16;
+const INCOMING_STREAMS_MAX: u32 = 128;
 /// Size of the buffer for received packets that the kernel is asked for.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 

@@ -333,6 +333,7 @@ type Broken = Box<dyn std::error::Error + Send + Sync>;
 
 async fn converse(port: &Port, connection: Connection, state: Arc<State>) -> Result<(), Broken> {
     let (mut send, mut receive) = connection.accept_bi().await?;
+    let (mut large, mut large_buffer) = (None::<quinn::RecvStream>, BytesMut::new());
     let mut buffer = BytesMut::new();
     loop {
         tokio::select! {
@@ -345,13 +346,17 @@ async fn converse(port: &Port, connection: Connection, state: Arc<State>) -> Res
                 }
                 send.write_chunk(answers.freeze()).await?;
             }
-            stream = connection.accept_uni() => {
-                let bytes = stream?.read_to_end(HEADER_BYTES + BODY_BYTES_MAX).await?;
-                let frame = take_frame(&mut BytesMut::from(&bytes[..]), BODY_BYTES_MAX)?
-                    .ok_or("not a whole frame")?;
-                assert!(frame.body.len() > SHARED_STREAM_BODY_BYTES_MAX, "it should be shared");
+            stream = connection.accept_uni(), if large.is_none() => large = Some(stream?),
+            chunk = async { large.as_mut().unwrap().read_chunk(1 << 20, true).await }, if large.is_some() => {
+                match chunk? {
+                    Some(chunk) => large_buffer.extend_from_slice(&chunk.bytes),
+                    None => large = None,
+                }
                 let mut answers = BytesMut::new();
-                answer(port, &connection, &frame, &state, &mut answers).await?;
+                while let Some(frame) = take_frame(&mut large_buffer, BODY_BYTES_MAX)? {
+                    assert!(frame.body.len() > SHARED_STREAM_BODY_BYTES_MAX, "it should be shared");
+                    answer(port, &connection, &frame, &state, &mut answers).await?;
+                }
                 send.write_chunk(answers.freeze()).await?;
             }
         }

@@ -265,6 +265,7 @@ async fn welcome_peer(
         Ok(()) => twins::check(shared, connection, &theirs).await,
         refused => refused,
     };
+    let version = own.common_version(&theirs);
     let welcome =
         PeerWelcome { hello: own.for_version(theirs.version_max), refused: verdict.clone().err() };
     send_now(&mut send, &PeerMessage::Welcome(welcome)).await?;
@@ -279,6 +280,7 @@ async fn welcome_peer(
     let link = shared.peer_link(connection.clone(), theirs.address);
     let from = Origin::Peer { node, address: link.address, dialled: false };
     let mut tasks = Tasks::new(Arc::clone(shared), Arc::clone(&link), from);
+    tasks.takes_series = version >= quoit_protocol::frame::FRAME_SERIES_SINCE;
     tasks.background(send, frames);
     tasks.foreground(answers, requests);
     Ok((node, tasks, link))

@@ -29,6 +29,8 @@ pub(super) struct Tasks {
     shared: Arc<Shared>,
     link: Arc<Link>,
     from: Origin,
+    /// Whether the other side reads several large frames from one stream.
+    pub(super) takes_series: bool,
     set: JoinSet<Result<(), Fault>>,
 }
 
@@ -37,7 +39,7 @@ impl Tasks {
         if let Origin::Peer { node, .. } = from {
             shared.peer_traffic().begin(node, &link.connection);
         }
-        Self { shared, link, from, set: JoinSet::new() }
+        Self { shared, link, from, takes_series: false, set: JoinSet::new() }
     }
 
     /// Starts reading and writing the foreground stream.
@@ -60,7 +62,10 @@ impl Tasks {
         large_priority: i32,
     ) {
         let connection = self.link.connection.clone();
-        self.set.spawn(async move { outbox.write(&connection, send, large_priority).await });
+        let takes_series = self.takes_series;
+        self.set.spawn(async move {
+            outbox.write(&connection, send, large_priority, takes_series).await
+        });
         self.set.spawn(read_stream(frames, self.from, Arc::clone(&self.link)));
     }
 

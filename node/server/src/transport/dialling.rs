@@ -16,7 +16,7 @@ use quinn::{Connection, ConnectionError, SendStream};
 use quoit_certificates::authority::any_node_name;
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
 use quoit_core::peer::{PeerHello, PeerMessage};
-use quoit_protocol::frame::put_frame;
+use quoit_protocol::frame::{FRAME_SERIES_SINCE, put_frame};
 use quoit_ring::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -224,9 +224,10 @@ impl Dialler {
 
     /// Sends requests on this connection from here on.
     fn start_using(&self, welcomed: Welcomed) -> (Arc<Link>, Running) {
-        let Welcomed { link, background, foreground, .. } = welcomed;
+        let Welcomed { link, background, foreground, version } = welcomed;
         let from = Origin::Peer { node: self.node, address: link.address, dialled: true };
         let mut tasks = Tasks::new(Arc::clone(&self.shared), Arc::clone(&link), from);
+        tasks.takes_series = version >= FRAME_SERIES_SINCE;
         tasks.background(background.0, background.1);
         tasks.foreground(foreground.0, foreground.1);
         self.shared.add_dialled(self.node, &link);

@@ -15,11 +15,7 @@ const BIDIRECTIONAL_STREAMS_MAX: u32 = 2;
 /// frame that waits for memory here keeps its unread bytes in the connection's receive window. Two such
 /// frames could fill the window of a client, and neither of them would ever be complete.
 ///
-/// One is enough near the nodes: each frame waits for one round trip after the frame before, so with a round
-/// trip of 0.2 ms a connection still takes 5,000 frames a second, of at least 64 KiB each. Frames up to that
-/// size share a stream and do not wait at all. Far away a client is slower with values between 64 KiB and its
-/// window of 1 MiB; smaller windows for each stream would let several frames in, and slow down every larger
-/// value.
+/// A client sends its large frames one after the other on this stream.
 const CLIENT_LARGE_STREAMS_MAX: u32 = 1;
 /// Maximum number of large frames that a peer may send at the same time. The assertion below checks that the
 /// peer's receive window has room for all of them.
@@ -79,7 +75,7 @@ const CLIENTS_RECEIVE_WINDOWS_BYTES: usize = 64 << 20;
 /// Receive window of a peer's connection, in bytes.
 pub(super) const PEER_RECEIVE_WINDOW_BYTES: u32 = 16 << 20;
 /// Receive window of a single stream, in bytes. It counts towards the connection's window.
-const STREAM_RECEIVE_WINDOW_BYTES: u32 = 2 << 20;
+pub(super) const STREAM_RECEIVE_WINDOW_BYTES: u32 = 2 << 20;
 /// Maximum number of bytes that were sent and not yet acknowledged.
 const SEND_WINDOW_BYTES: u64 = 8 << 20;
 /// Initial estimate of the round trip between nodes. QUIC repeats a lost first packet after three times this,

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::closing::{Close, Fault, NOT_READING};
-use super::limits::{UNREAD_SHARE, UNREAD_TIMEOUT};
+use super::limits::{STREAM_RECEIVE_WINDOW_BYTES, UNREAD_SHARE, UNREAD_TIMEOUT};
 use super::stats::{Counters, add, sub};
 
 /// Size in bytes at which a chunk of the queue is complete; the next message begins a new one.
@@ -57,7 +57,7 @@ struct Queue {
     open: BytesMut,
     /// Size of the last chunk. The next one begins with room for more than that, so it is rarely moved.
     last_chunk_bytes: usize,
-    /// Large frames, each of which gets a stream of its own.
+    /// Large frames, which go on other streams.
     large: VecDeque<Bytes>,
     /// Whether the outbox is on the list for the next flush.
     is_listed: bool,
@@ -129,17 +129,19 @@ impl Outbox {
         self.wake();
     }
 
-    /// Writes the queue to its stream, and each large frame to a stream of its own. Returns `Ok` only after
+    /// Writes the queue to its stream, and large frames to others: several to each if the other side `takes_series`.
+    /// Returns `Ok` only after
     /// [`Outbox::finish`], once the other side has received everything.
     pub(super) async fn write(
         &self,
         connection: &Connection,
         mut stream: SendStream,
         large_priority: i32,
+        takes_series: bool,
     ) -> Result<(), Fault> {
         let written = tokio::try_join!(
             self.write_shared(&mut stream),
-            self.write_large(connection, large_priority)
+            self.write_large(connection, large_priority, takes_series)
         );
         self.written.notify_one();
         written.map(|_| ())
@@ -169,7 +171,13 @@ impl Outbox {
         }
     }
 
-    async fn write_large(&self, connection: &Connection, priority: i32) -> Result<(), Fault> {
+    async fn write_large(
+        &self,
+        connection: &Connection,
+        priority: i32,
+        takes_series: bool,
+    ) -> Result<(), Fault> {
+        let mut open: Option<(SendStream, usize)> = None;
         loop {
             let (frame, is_finishing) = {
                 let mut queue = self.queue();
@@ -177,17 +185,27 @@ impl Outbox {
             };
             let Some(frame) = frame else {
                 if is_finishing {
-                    return Ok(());
+                    return match &mut open {
+                        Some((stream, _)) => end(stream).await,
+                        None => Ok(()),
+                    };
                 }
                 self.large_ready.notified().await;
                 continue;
             };
-            let mut stream = connection.open_uni().await.map_err(|_| Fault::Lost)?;
+            let (mut stream, bytes) = match open.take() {
+                Some((stream, bytes)) => (stream, bytes + frame.len()),
+                None => (connection.open_uni().await.map_err(|_| Fault::Lost)?, frame.len()),
+            };
             stream.set_priority(priority).map_err(|_| Fault::Lost)?;
             self.write_all_chunks(&mut stream, &mut [frame]).await?;
-            stream.finish().map_err(|_| Fault::Lost)?;
-            if self.queue().is_finishing {
+            // The next stream has a window of its own.
+            if takes_series && bytes < STREAM_RECEIVE_WINDOW_BYTES as usize / 2 {
+                open = Some((stream, bytes));
+            } else if self.queue().is_finishing {
                 end(&mut stream).await?;
+            } else {
+                stream.finish().map_err(|_| Fault::Lost)?;
             }
         }
     }
@@ -289,7 +307,7 @@ impl Queue {
     }
 }
 
-/// Whether a frame of this size gets a stream of its own.
+/// Whether a frame of this size goes on another stream.
 fn is_large(frame_bytes: usize) -> bool {
     frame_bytes > HEADER_BYTES + SHARED_STREAM_BODY_BYTES_MAX
 }

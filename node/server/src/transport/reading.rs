@@ -1,15 +1,16 @@
 //! Reads frames from QUIC streams: from the long-lived streams, which carry one frame after another, and from
-//! the streams that carry one large frame each.
+//! the streams that carry large frames.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
-use quinn::{ReadError, RecvStream};
+use quinn::{ReadError, ReadExactError, RecvStream};
 use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::{
     BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
+use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
@@ -32,7 +33,6 @@ pub(super) struct FrameReader {
     stream: RecvStream,
     shared: Arc<Shared>,
     buffer: BytesMut,
-    body_bytes_max: usize,
     chunks: [Bytes; CHUNKS],
     /// When the last bytes were read.
     filled_at: Instant,
@@ -42,22 +42,14 @@ impl FrameReader {
     /// Creates the reader of a long-lived stream, which carries no large frames.
     pub(super) fn new(stream: RecvStream, shared: Arc<Shared>) -> Self {
         let chunks = std::array::from_fn(|_| Bytes::new());
-        let body_bytes_max = SHARED_STREAM_BODY_BYTES_MAX;
-        Self {
-            stream,
-            shared,
-            buffer: BytesMut::new(),
-            body_bytes_max,
-            chunks,
-            filled_at: Instant::now(),
-        }
+        Self { stream, shared, buffer: BytesMut::new(), chunks, filled_at: Instant::now() }
     }
 
     /// Reads the next frame; `None` at the end of the stream. Not cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Frame>, Fault> {
         loop {
-            let taken =
-                take_frame(&mut self.buffer, self.body_bytes_max).map_err(Fault::garbage)?;
+            let taken = take_frame(&mut self.buffer, SHARED_STREAM_BODY_BYTES_MAX)
+                .map_err(Fault::garbage)?;
             if taken.is_some() {
                 add(&self.shared.counters.received_messages, 1);
                 return Ok(taken);
@@ -75,21 +67,6 @@ impl FrameReader {
     /// Reads the next frame. The end of the stream is an error.
     pub(super) async fn first(&mut self) -> Result<Frame, Fault> {
         self.next().await?.ok_or_else(|| Fault::garbage("a stream ended before its first frame"))
-    }
-
-    /// Reads the header of the first frame and returns the size of the frame, header included.
-    async fn announced_bytes(&mut self) -> Result<usize, Fault> {
-        while self.buffer.len() < HEADER_BYTES {
-            if !self.fill().await? {
-                return Err(Fault::garbage("a stream ended within a frame"));
-            }
-        }
-        let length = (&self.buffer[..]).get_u32_le() as usize;
-        if length > self.body_bytes_max {
-            let limit = self.body_bytes_max;
-            return Err(Fault::garbage(FrameError::TooLong { length, limit }));
-        }
-        Ok(HEADER_BYTES + length)
     }
 
     /// Reads the bytes that have arrived. Returns `false` at the end of the stream.
@@ -202,8 +179,7 @@ pub(super) async fn read_stream(
     pending.submitted().await
 }
 
-/// Passes the large frames of a connection to the inbox. Each one has a stream of its own, and QUIC limits
-/// the number of these streams.
+/// Passes the large frames of a connection to the inbox. QUIC limits the number of their streams.
 pub(super) async fn read_large_streams(
     link: Arc<Link>,
     shared: Arc<Shared>,
@@ -224,42 +200,82 @@ pub(super) async fn read_large_streams(
 }
 
 async fn read_large(
-    stream: RecvStream,
+    mut stream: RecvStream,
     (link, from): (Arc<Link>, Origin),
     shared: Arc<Shared>,
     own_room: Arc<Semaphore>,
 ) -> Result<(), Fault> {
-    let too_slow = |_| Fault::Close(Close::TooSlow, "a large frame took too long".into());
-    let mut frames = FrameReader::new(stream, Arc::clone(&shared));
-    frames.body_bytes_max = BODY_BYTES_MAX;
-    link.wait_until_allowed().await?;
-    let length =
-        timeout(LARGE_FRAME_TIMEOUT, frames.announced_bytes()).await.map_err(too_slow)??;
-    let room = u32::try_from(length).expect("frames are bounded");
-    // Reserve memory for the whole frame before reading it. Until there is enough, its bytes stay in QUIC's
-    // window, which stops the sender.
-    let _own = own_room.acquire_many(room).await.map_err(|_| Fault::Lost)?;
-    let _all = shared.large_room.acquire_many(room).await.map_err(|_| Fault::Lost)?;
-    link.on_operation(|| shared.client_count());
-    frames.buffer.reserve(length.saturating_sub(frames.buffer.len()));
-    let limit = match from {
-        Origin::Client { .. } => LARGE_FRAME_TIMEOUT,
-        Origin::Peer { .. } => peer_frame_timeout(length),
-    };
-    let frame = timeout(limit, frames.first()).await.map_err(too_slow)??;
+    let mut header = [0; HEADER_BYTES];
+    loop {
+        link.wait_until_allowed().await?;
+        match stream.read_exact(&mut header).await {
+            Err(ReadExactError::FinishedEarly(0)) => return Ok(()),
+            read => read.map_err(cut_short)?,
+        }
+        let (length, limit) = ((&header[..]).get_u32_le() as usize, BODY_BYTES_MAX);
+        if length > limit {
+            return Err(Fault::garbage(FrameError::TooLong { length, limit }));
+        }
+        let room = u32::try_from(HEADER_BYTES + length).expect("frames are bounded");
+        // Reserve memory for the whole frame before reading it. Until there is enough, its bytes stay in QUIC's
+        // window, which stops the sender.
+        let _own = own_room.acquire_many(room).await.map_err(|_| Fault::Lost)?;
+        let _all = shared.large_room.acquire_many(room).await.map_err(|_| Fault::Lost)?;
+        link.on_operation(|| shared.client_count());
+        let limit = match from {
+            Origin::Client { .. } => LARGE_FRAME_TIMEOUT,
+            Origin::Peer { .. } => peer_frame_timeout(length),
+        };
+        let too_slow = |_| Fault::Close(Close::TooSlow, "a large frame took too long".into());
+        let frame =
+            timeout(limit, read_body(&mut stream, &header, length)).await.map_err(too_slow)??;
+        deliver_large(frame, (&link, from), &shared).await?;
+    }
+}
+
+/// Reads no byte of the next frame, so that the buffer never moves.
+async fn read_body(stream: &mut RecvStream, header: &[u8], length: usize) -> Result<Frame, Fault> {
+    let mut buffer = BytesMut::with_capacity(HEADER_BYTES + length);
+    buffer.extend_from_slice(header);
+    let mut body = stream.take(length as u64);
+    loop {
+        if let Some(frame) = take_frame(&mut buffer, length).map_err(Fault::garbage)? {
+            return Ok(frame);
+        }
+        consume_budget().await;
+        match body.read_buf(&mut buffer).await {
+            Ok(0) => return Err(cut_short(ReadExactError::FinishedEarly(buffer.len()))),
+            Ok(_) => {}
+            Err(error) => return Err(error.downcast().map_or(Fault::Lost, lost)),
+        }
+    }
+}
+
+async fn deliver_large(
+    frame: Frame,
+    (link, from): (&Link, Origin),
+    shared: &Shared,
+) -> Result<(), Fault> {
+    let length = HEADER_BYTES + frame.body.len();
+    add(&shared.counters.received_messages, 1);
+    add(&shared.counters.received_bytes, length);
     if let Some(inbound) = from.inbound(frame)?
-        && !is_foreign_gossip(&inbound, from, &shared)
+        && !is_foreign_gossip(&inbound, from, shared)
     {
         if is_control_request(&inbound) {
             // Control requests are small. On a stream of its own, such a request would avoid the rule that a
             // client has only one pending.
             return Err(Fault::garbage("a control request came on a stream for large frames"));
         }
-        deliver(&link, &shared, Arrived { inbound, at: frames.filled_at }, length).await?;
+        deliver(link, shared, Arrived { inbound, at: Instant::now() }, length).await?;
     }
-    match timeout(LARGE_FRAME_TIMEOUT, frames.next()).await.map_err(too_slow)?? {
-        None => Ok(()),
-        Some(_) => Err(Fault::garbage("a stream for one frame carries two")),
+    Ok(())
+}
+
+fn cut_short(error: ReadExactError) -> Fault {
+    match error {
+        ReadExactError::FinishedEarly(_) => Fault::garbage("a stream ended within a frame"),
+        ReadExactError::ReadError(error) => lost(error),
     }
 }
 
