@@ -58,7 +58,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::disk::{Disk, DiskFile, is_full};
 use crate::engine::Sequence;
@@ -189,8 +189,8 @@ pub struct Log {
     file: Box<dyn DiskFile>,
     /// Offset of the next record in `file`.
     end: u64,
-    /// The same as `end`, for the [`SpareKeeper`].
-    shared_end: Arc<AtomicU64>,
+    /// For the [`SpareKeeper`].
+    usage: Arc<segment::Usage>,
     /// The last appended sequence.
     last: u64,
     /// Chain value of the last record, or of the segment's header if it has no record.
@@ -268,6 +268,7 @@ impl Log {
         if self.is_spoiled || buffer.len() as u64 > self.header.length - self.end {
             self.roll(buffer.len() as u64)?;
         }
+        self.usage.on_batch(buffer.len() as u64);
         let (last, chain) = record::seal(buffer, self.last, self.synced, self.chain, self.seed);
         let written = match self.syncs_each_batch {
             true => self.file.append_at(buffer, self.end),
@@ -343,7 +344,7 @@ impl Log {
     /// Returns a keeper that creates the spares from now on, for a maintenance thread. The log then only uses them.
     pub fn spare_keeper(&mut self) -> SpareKeeper {
         self.reserves_spare = false;
-        SpareKeeper::new(self.disk.clone(), self.segment_bytes, self.shared_end.clone())
+        SpareKeeper::new(self.disk.clone(), self.segment_bytes, self.usage.clone())
     }
 
     /// Begins a new segment, unless the current one has no records. [`Log::truncate_before`] can then remove all
@@ -438,7 +439,7 @@ impl Log {
 
     fn set_end(&mut self, end: u64) {
         self.end = end;
-        self.shared_end.store(end, Ordering::Relaxed);
+        self.usage.end.store(end, Ordering::Relaxed);
     }
 
     /// Whether the current segment has no records.

@@ -1,7 +1,6 @@
 //! Opening a log: runs the recovery, makes the recovered records durable, and prepares the segment for the next batch.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use super::reader::Reader;
 use super::record::{RECORD_HEADER_BYTES, seed_of};
@@ -61,7 +60,7 @@ pub(super) fn open(
         segments: recovered.segments,
         file,
         end,
-        shared_end: Arc::new(AtomicU64::new(end)),
+        usage: Arc::new(segment::Usage::new(end)),
         last,
         chain: recovered.chain,
         synced: last,

@@ -39,6 +39,9 @@ const FILL_BYTES: u64 = if cfg!(test) { 256 } else { 1 << 20 };
 /// Maximum number of such writes in one call of the [`SpareKeeper`]. The log's syncs and the flushes wait for them.
 const FILLS_MAX: usize = 8;
 
+/// Size of batches from which on spares are not filled. The zeros would cost more than the slower syncs.
+const BULK_BYTES: u64 = 256 << 10;
+
 /// Bytes before a segment's first record.
 pub(super) const SEGMENT_HEADER_BYTES: usize = 56;
 
@@ -318,6 +321,30 @@ fn spare_length(disk: &dyn Disk) -> io::Result<Option<u64>> {
     }
 }
 
+/// What the log tells its [`SpareKeeper`].
+#[derive(Default)]
+pub(super) struct Usage {
+    /// How far the log has filled its segment.
+    pub(super) end: AtomicU64,
+    /// The moving average of the size of batches.
+    batch_bytes: AtomicU64,
+}
+
+impl Usage {
+    pub(super) fn new(end: u64) -> Self {
+        Self { end: end.into(), ..Self::default() }
+    }
+
+    pub(super) fn on_batch(&self, bytes: u64) {
+        let before = self.batch_bytes.load(Ordering::Relaxed);
+        self.batch_bytes.store(before - before / 16 + bytes / 16, Ordering::Relaxed);
+    }
+
+    fn is_bulk(&self) -> bool {
+        self.batch_bytes.load(Ordering::Relaxed) >= BULK_BYTES
+    }
+}
+
 /// Creates the spares, filled with zeros, from a maintenance thread.
 ///
 /// The first write to a reserved block makes the file system update its metadata, which doubles the time of a sync.
@@ -329,8 +356,7 @@ fn spare_length(disk: &dyn Disk) -> io::Result<Option<u64>> {
 pub struct SpareKeeper {
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
-    /// How far the log has filled its segment.
-    log_end: Arc<AtomicU64>,
+    usage: Arc<Usage>,
     /// How far the next spare is filled. `None` if none is in progress.
     filled: Option<u64>,
     /// This keeper has created the current spare, so its blocks are written.
@@ -338,8 +364,8 @@ pub struct SpareKeeper {
 }
 
 impl SpareKeeper {
-    pub(super) fn new(disk: Arc<dyn Disk>, segment_bytes: u64, log_end: Arc<AtomicU64>) -> Self {
-        Self { disk, segment_bytes, log_end, filled: None, is_filled: false }
+    pub(super) fn new(disk: Arc<dyn Disk>, segment_bytes: u64, usage: Arc<Usage>) -> Self {
+        Self { disk, segment_bytes, usage, filled: None, is_filled: false }
     }
 
     /// Fills the next part of a spare if there is none, and returns whether this has completed it. Call it several times
@@ -349,6 +375,9 @@ impl SpareKeeper {
         if self.filled.is_none() && spare_length(&*self.disk)?.is_some() {
             return Ok(false);
         }
+        if self.usage.is_bulk() {
+            return self.reserve().inspect_err(|_| _ = free_retired(&*self.disk)).map(|()| true);
+        }
         self.fill()
     }
 
@@ -356,10 +385,22 @@ impl SpareKeeper {
     /// [`SpareKeeper::keep`] does the rest. Needs the space of both meanwhile, so call it only when the log is in use.
     /// After an error the old spare stays.
     pub fn fill_reserved(&mut self) -> io::Result<()> {
-        if self.is_filled || self.filled.is_some() || spare_length(&*self.disk)?.is_none() {
+        if self.is_filled
+            || self.usage.is_bulk()
+            || self.filled.is_some()
+            || spare_length(&*self.disk)?.is_none()
+        {
             return Ok(());
         }
         self.fill().map(drop)
+    }
+
+    /// Creates a spare that is only reserved. A retired segment is of no use for that, because it has old records.
+    fn reserve(&mut self) -> io::Result<()> {
+        (self.filled, self.is_filled) = (None, false);
+        free_retired(&*self.disk);
+        self.disk.create(FILLING)?.allocate(self.segment_bytes)?;
+        self.disk.rename(FILLING, SPARE)
     }
 
     /// Fills the next part. Returns whether the spare is complete.
@@ -409,7 +450,7 @@ impl SpareKeeper {
                 self.disk.rename(FILLING, SPARE)?;
                 return Ok(at);
             }
-            if at >= 2 * self.log_end.load(Ordering::Relaxed) {
+            if at >= 2 * self.usage.end.load(Ordering::Relaxed) {
                 break;
             }
         }

@@ -187,8 +187,17 @@ pub(super) fn open_listed(
     blocks: &BlockReader,
     list: FileList,
 ) -> Result<Contents, Flaw> {
-    let open = |number| open_table(paths, blocks, number).map(|(table, _)| table);
-    let tables = list.files().into_keys().map(open).collect::<Result<_, _>>()?;
+    /// Each file takes a few reads, one after the other. A disk can do many at a time.
+    const THREADS_MAX: usize = 16;
+    let open = |number: &u64| open_table(paths, blocks, *number).map(|(table, _)| table);
+    let numbers: Vec<u64> = list.files().into_keys().collect();
+    let tables = std::thread::scope(|scope| {
+        let shares = numbers.chunks(numbers.len().div_ceil(THREADS_MAX).max(THREADS_MAX));
+        let threads: Vec<_> =
+            shares.map(|it| scope.spawn(|| Vec::from_iter(it.iter().map(open)))).collect();
+        let opened = threads.into_iter().flat_map(|it| it.join().expect("opening catches panics"));
+        opened.collect::<Result<_, _>>()
+    })?;
     Ok(Contents { list, tables })
 }
 

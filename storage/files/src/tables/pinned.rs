@@ -10,7 +10,7 @@
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::block::FilterBlock;
@@ -21,12 +21,15 @@ use rustix::io::{ReadWriteFlags, preadv2};
 
 use super::TablesOptions;
 use super::blocks::{BlockEntry, entries, read_block};
+use super::budget::lock;
 
 /// Maximum number of blocks, or parts of a filter, that a get tries. The items of a large partition key have the same
 /// prefix in more of them.
 const CANDIDATES_MAX: usize = 2;
 /// Maximum size of a block that a get with [`Reach::Memory`] takes from the system's page cache. A larger one takes long to verify.
 const QUICK_BLOCK_BYTES_MAX: u32 = 64 << 10;
+/// Number of blocks with small rows that are kept.
+const RECENT_BLOCKS: usize = 31;
 /// lsm-tree's number for these tables in its caches, which no other tables share.
 const TREE: u64 = 0;
 
@@ -57,6 +60,8 @@ pub(super) struct BlockReader {
     cache: Arc<Cache>,
     /// The row cache takes keys and values up to this size. Their blocks are not cached.
     row_bytes_max: usize,
+    /// The last of these blocks, with their files and offsets. A repair gets neighbouring keys, and would read a block for each.
+    recent: [Mutex<Option<(u64, BlockOffset, Block)>>; RECENT_BLOCKS],
 }
 
 impl PinnedIndex {
@@ -144,6 +149,7 @@ impl BlockReader {
             files: Arc::new(DescriptorTable::new(options.open_files_max)),
             cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
             row_bytes_max: options.row_bytes_max(),
+            recent: Default::default(),
         }
     }
 
@@ -176,12 +182,20 @@ impl BlockReader {
             reach.read(&file, *handle, table.metadata.data_block_compression)
         };
         for handle in handles {
-            let cached = self.cache.get_block(id, handle.offset());
+            let recent = || lock(&self.recent[*handle.offset() as usize % RECENT_BLOCKS]);
+            let cached = self.cache.get_block(id, handle.offset()).or_else(|| match &*recent() {
+                Some((file, at, block)) if (*file, *at) == (table.id(), handle.offset()) => {
+                    Some(block.clone())
+                }
+                _ => None,
+            });
             let is_cached = cached.is_some();
             let block = DataBlock::new(cached.or_else(|| read(handle))?);
             let Some(found) = block.point_read(key, SeqNo::MAX) else { continue };
             if !is_cached && key.len() + found.value.len() > self.row_bytes_max {
                 self.cache.insert_block(id, handle.offset(), block.inner);
+            } else if !is_cached && reach == Reach::Disk && handle.size() <= QUICK_BLOCK_BYTES_MAX {
+                *recent() = Some((table.id(), handle.offset(), block.inner));
             }
             return Some(Some(found));
         }

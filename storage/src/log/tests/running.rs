@@ -245,6 +245,18 @@ fn a_keeper_makes_a_spare_from_an_old_segment() {
 }
 
 #[test]
+fn a_spare_is_only_reserved_while_batches_are_large_and_has_no_old_records() {
+    let disk = TwinDisk::new(1);
+    let (mut log, mut keeper) = kept_log(&disk, 9);
+    log.truncate_before(Sequence(8)).unwrap();
+    (0..16).for_each(|_| log.usage.on_batch(1 << 20));
+    // Filling would sync.
+    disk.fail_syncs(1);
+    assert!(keeper.keep().unwrap());
+    assert_eq!(disk.content(segment::SPARE).unwrap(), [0; 1024]);
+}
+
+#[test]
 fn a_segment_whose_removal_is_not_durable_is_not_overwritten() {
     let disk = TwinDisk::new(1);
     let (mut log, mut keeper) = kept_log(&disk, 5);
