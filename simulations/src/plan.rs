@@ -227,6 +227,8 @@ pub struct Network {
     /// Lost messages per million. The transport sends a lost message again, which also delays the
     /// messages behind it.
     pub loss_ppm: u64,
+    /// Bandwidth from each node to each other one; `None` if the size of a message adds no delay.
+    pub bytes_per_second: Option<u64>,
 }
 
 /// Options of a table.

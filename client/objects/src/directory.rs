@@ -19,6 +19,7 @@
 
 mod closing;
 mod copying;
+pub(crate) mod folders;
 pub(crate) mod map;
 mod scan;
 mod tidying;

@@ -29,7 +29,7 @@ where
         request: Request,
         _: Option<Level>,
     ) -> BoxFuture<'static, Result<Answered, Failed>> {
-        let ClientRequest::Get(get) = request.message() else {
+        let ClientRequest::Get(get) = &request.message().clone().for_everything() else {
             unreachable!("a reader whose clock stands still only gets")
         };
         let value = self.0(get.head.table, &get.key);

@@ -1,5 +1,6 @@
 //! The requests that the protocols make, with typed answers. `quoit-volumes` uses them too.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,8 +8,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
-    Backoff, ClientResponse, Expiry, Export, ExportKeys, Get, Got, Head, Key, KeyPage, Page, Scan,
-    ScanDescending, Seen, Sibling, Write,
+    Backoff, ClientResponse, Expiry, Export, ExportKeys, Get, GetPart, Got, Head, Key, KeyPage,
+    Page, Scan, ScanDescending, ScanFolders, Seen, Sibling, Write,
 };
 use quoit_ring::{Companion, Level, TableId, VnodeIndex};
 use quoit_session::{Answer, Request};
@@ -128,6 +129,28 @@ impl Table {
         })
     }
 
+    /// Reads some bytes of a value at a level; `None` if the key is absent, or its value is too short.
+    pub fn get_part(
+        &self,
+        key: Key,
+        bytes: Range<usize>,
+        level: Option<Level>,
+    ) -> Pending<Option<Bytes>> {
+        let get = Get { head: Head::of(self.id), key, at_least: Seen::default() };
+        let part = Box::new(GetPart { get, bytes: bytes.clone() });
+        let asked = self.cluster.perform(Request::new(part), level);
+        Box::pin(async move {
+            let Answer::Got(got) = asked.await?.answer else {
+                unreachable!("the session has checked the kind")
+            };
+            // An older node sends the whole value. A slice would keep all of it in memory.
+            Ok(Held(got).value().and_then(|value| match value.len() == bytes.len() {
+                true => Some(value),
+                false => value.get(bytes).map(Bytes::copy_from_slice),
+            }))
+        })
+    }
+
     /// Sends a change, which may repeat one with an unknown outcome.
     pub fn send_change(
         &self,
@@ -200,6 +223,26 @@ impl Table {
             None => cursor.finish(),
         }
         Ok(page)
+    }
+
+    /// Reads a sample of the folders in a range of a partition: see [`ScanFolders`].
+    pub(crate) async fn folders(
+        &self,
+        partition: Bytes,
+        Cursor { from, to, .. }: Cursor,
+        limit: u32,
+        folders: (usize, Bytes),
+    ) -> Result<Page, Error> {
+        let scan = Scan { head: Head::of(self.id), partition, from, to, limit };
+        match self
+            .cluster
+            .perform(Request::new(Box::new(ScanFolders { scan, folders })), None)
+            .await?
+            .answer
+        {
+            Answer::Page(page) => Ok(page),
+            other => unreachable!("a scan is answered with {other:?}"),
+        }
     }
 
     /// Reads up to `limit` keys of a virtual node that follow `after`. The keys of a partition are adjacent.

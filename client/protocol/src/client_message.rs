@@ -20,8 +20,9 @@ use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::transaction::{Transact, Transacted};
 use crate::{
-    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure, Get, Got,
-    Head, KeyPage, Page, RunScrub, Scan, ScanDescending, SpanPage, Write, Written,
+    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure, Get, GetPart,
+    Got, Head, KeyPage, Page, RunScrub, Scan, ScanDescending, ScanFolders, SpanPage, Write,
+    Written,
 };
 
 requests! {
@@ -58,6 +59,8 @@ requests! {
         ExportKeys(ExportKeys) = 50,
         RunScrub(RunScrub) = 51,
         AskPartGaps(AskPartGaps) = 52,
+        GetPart(Box<GetPart>) = 53,
+        ScanFolders(Box<ScanFolders>) = 54,
     }
 }
 
@@ -67,6 +70,16 @@ impl ClientRequest {
         match self.facts().target {
             Target::Partition(head, _) | Target::Vnode(head) => Some(head),
             Target::Node => None,
+        }
+    }
+
+    /// The request for a node before [`PARTS_SINCE`](crate::PARTS_SINCE), which cannot leave out bytes or keys.
+    #[must_use]
+    pub fn for_everything(self) -> Self {
+        match self {
+            Self::GetPart(part) => part.get.into(),
+            Self::ScanFolders(folders) => folders.scan.into(),
+            other => other,
         }
     }
 

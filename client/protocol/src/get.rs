@@ -1,12 +1,14 @@
 //! Reads of single keys.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use quoit_ring::HybridTime;
+use quoit_ring::{HybridTime, Token};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::version::PROTOCOL_VERSION_MIN;
-use crate::{Head, Key, Seen};
+use crate::{Head, Key, Seen, value_checksum};
 
 /// Reads one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,32 @@ impl Describe for Get {
     }
 }
 
+/// Like a [`Get`], but the answer has only some bytes of each value, with a checksum of their own. A node before protocol 8 is sent
+/// the plain request, and answers with whole values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetPart {
+    /// The read.
+    pub get: Get,
+    /// The positions of the bytes. A value that lacks one of them is answered with none.
+    pub bytes: Range<usize>,
+}
+
+impl Describe for GetPart {
+    type Answer = Got;
+
+    fn facts(&self) -> Facts<'_> {
+        self.get.facts()
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        self.get.blank()
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        self.get.measure(report);
+    }
+}
+
 /// One value of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sibling {
@@ -55,6 +83,18 @@ pub struct Sibling {
     pub expires: Option<HybridTime>,
     /// When the value was written.
     pub written: HybridTime,
+}
+
+impl Sibling {
+    /// Keeps only these bytes of the value. If the checksum was wrong, it stays wrong.
+    pub fn cut(&mut self, bytes: Range<usize>, token: Token) {
+        if bytes == (0..self.value.len()) {
+            return;
+        }
+        let part = Bytes::copy_from_slice(self.value.get(bytes).unwrap_or_default());
+        self.checksum ^= value_checksum(token, &self.value) ^ value_checksum(token, &part);
+        self.value = part;
+    }
 }
 
 /// A key's live values and the context that covers them.

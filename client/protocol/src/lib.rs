@@ -43,11 +43,12 @@ pub use class::{Cause, Class};
 pub use client_message::{ClientRequest, ClientResponse};
 pub use expiry::Expiry;
 pub use frame::{Frame, FrameError};
-pub use get::{Get, Got, Sibling};
+pub use get::{Get, GetPart, Got, Sibling};
 pub use hello::{Hello, Limits, Welcome};
 pub use message::*;
 pub use page::{
-    Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, SpanPage,
+    Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, ScanFolders,
+    SpanPage,
 };
 pub use record::{AskRecord, RecordAnswer, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair, RunScrub};
@@ -55,7 +56,7 @@ pub use seen::Seen;
 pub use status::AskStatus;
 pub use table_change::{ChangeTables, TableChange};
 pub use trace::{Stage, StageKind, TraceId, TraceIdError, Traced};
-pub use version::{ALPN_CLIENT, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
+pub use version::{ALPN_CLIENT, PARTS_SINCE, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 pub use write::{Write, WriteId, Written};
 
 use quoit_ring::Token;

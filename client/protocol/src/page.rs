@@ -76,6 +76,34 @@ impl Describe for ScanDescending {
     }
 }
 
+/// Like a [`Scan`], but for a sample of the keys. Sort keys that are equal up to and including a delimiter are a **folder**. The page has
+/// each key that is in no folder, and at least one key of each folder. Values are left out, and a key may have been deleted. A node
+/// before protocol 8 is sent the plain request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanFolders {
+    /// The range.
+    pub scan: Scan,
+    /// The position in a sort key from which on the delimiter is searched, and the delimiter.
+    pub folders: (usize, Bytes),
+}
+
+impl Describe for ScanFolders {
+    type Answer = Page;
+
+    fn facts(&self) -> Facts<'_> {
+        self.scan.facts()
+    }
+
+    fn blank(&mut self) -> Blank<'_> {
+        self.scan.blank()
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        self.scan.measure(report);
+        report(Part::Other, self.folders.1.len());
+    }
+}
+
 /// Reads a page of one virtual node's part of a table, for exports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {

@@ -27,6 +27,8 @@
 /// [`SnapshotAction::CreateWithId`]: crate::snapshot::SnapshotAction::CreateWithId
 /// [`Write`]: crate::Write
 pub const PROTOCOL_VERSION: u16 = 8;
+/// The oldest protocol that has [`GetPart`](crate::GetPart) and [`ScanFolders`](crate::ScanFolders), for clients and for peers.
+pub const PARTS_SINCE: u16 = 8;
 /// The oldest client protocol that this program speaks.
 pub const PROTOCOL_VERSION_MIN: u16 = 5;
 /// ALPN name of client connections.

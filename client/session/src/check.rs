@@ -98,6 +98,9 @@ pub(crate) fn verify_page(
     routing: Routing,
     record: &ClusterRecord,
 ) -> Result<(), AnswerFault> {
+    if let ClientRequest::ScanFolders(folders) = request {
+        return verify_page(page, &folders.scan.clone().into(), routing, record);
+    }
     for item in &page.items {
         let token = match request {
             ClientRequest::Scan(Scan { partition, from, to, .. })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quoit_protocol::change::{ChangeId, KeyAction};
 use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction};
 use quoit_protocol::facts::{Blank, Target};
-use quoit_protocol::{ClientRequest, Head, Write, value_checksum};
+use quoit_protocol::{ClientRequest, Head, PARTS_SINCE, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
 
 use crate::check;
@@ -236,6 +236,9 @@ impl Session {
             && self.peers.nodes[&node].version < ATTEMPTS_SINCE
         {
             edit.do_without_fences();
+        }
+        if self.peers.nodes[&node].version < PARTS_SINCE {
+            message = message.for_everything();
         }
         pending.open.push(request);
         pending.trail.attempts += 1;

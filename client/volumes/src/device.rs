@@ -26,7 +26,6 @@ use futures_util::future::try_join4;
 
 use self::log::Log;
 use self::occupancy::Occupancy;
-use self::reading::Fetches;
 pub use self::reading::Stretch;
 use self::regions::Regions;
 use self::upkeep::Backlog;
@@ -63,7 +62,6 @@ struct State {
     log: Log,
     regions: Regions,
     occupancy: Occupancy,
-    fetches: Fetches,
     backlog: Backlog,
     /// Seconds since the device was opened.
     seconds: u64,

@@ -362,6 +362,7 @@ pub(crate) fn admit_scan(
         limit: rows(scan.limit),
         index_lag_ms: None,
         has_only_keys: false,
+        folders: None,
         level,
         tally,
     })
@@ -397,6 +398,7 @@ pub(crate) fn admit_export(
         limit: rows(export.limit),
         index_lag_ms: None,
         has_only_keys: false,
+        folders: None,
         level,
         tally,
     })

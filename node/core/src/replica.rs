@@ -307,6 +307,7 @@ pub fn admit(
                 rows_max: (page.rows_max as usize).clamp(1, PAGE_ROWS_MAX),
                 bytes_max: PAGE_BYTES_MAX,
                 with_values: page.with_values,
+                folders: page.folders.clone().map(Box::new),
             })
         }
     }

@@ -76,6 +76,8 @@ pub enum StorageRequest {
         bytes_max: usize,
         /// Whether to return out-of-line values with their sets.
         with_values: bool,
+        /// See [`PageRange::folders`](quoit_storage::store::PageRange::folders).
+        folders: Option<Box<(usize, Bytes)>>,
     },
     /// Read rows of a local index. Answered by [`StorageAnswer::IndexRows`].
     IndexRows {

@@ -196,6 +196,13 @@ impl Turn<'_> {
                     &response,
                     self.now.instant,
                 );
+                // After the quota is charged, because the whole value was read.
+                if let Some((bytes, token)) =
+                    self.outbox.pending.parts.remove(&(connection, request))
+                    && let ClientResponse::Got(got) = &mut response
+                {
+                    got.siblings.iter_mut().for_each(|sibling| sibling.cut(bytes.clone(), token));
+                }
                 if self.outbox.pending.in_flight.end(connection, request) {
                     self.outbox.pending.overload_backoff.on_done();
                 }

@@ -60,8 +60,8 @@ pub struct NetworkLayout {
     pub distance_us: u64,
     /// Lost messages between nodes, per million. The transport sends a lost message again.
     pub loss_ppm: u64,
-    /// Transfer rate of large messages, which have a stream of their own; `None` if size adds no delay.
-    pub large_bytes_per_second: Option<u64>,
+    /// Bandwidth from each node to each other one; `None` if size adds no delay.
+    pub bytes_per_second: Option<u64>,
     /// Whether applied merges are kept. Without that, [`Fault::Echo`](crate::Fault::Echo) has no effect.
     pub keeps_merges: bool,
 }

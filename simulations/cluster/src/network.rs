@@ -75,11 +75,18 @@ struct Route {
     random: Random,
     blocked: u32,
     more_us: u64,
+    /// Until when the way is busy with small frames, and with large ones. Small frames overtake large ones.
+    busy_until_us: [u64; 2],
 }
 
 impl Route {
     fn new(seed: u64, at: usize) -> Self {
-        Self { random: stream(seed, "way", at as u64), blocked: 0, more_us: 0 }
+        Self {
+            random: stream(seed, "way", at as u64),
+            blocked: 0,
+            more_us: 0,
+            busy_until_us: [0; 2],
+        }
     }
 }
 
@@ -216,16 +223,17 @@ impl SimulatedCluster {
 
     fn transmit(&mut self, way: Way, direction: usize, class: usize, frame: BytesMut) {
         let (from, to) = way.ends(direction);
-        let mut at_us = self.time_us + self.delay_us(from, to);
-        let large_bytes_per_second = self.network.layout.large_bytes_per_second;
+        let is_large = frame.len() > SHARED_STREAM_BODY_BYTES_MAX;
+        let rate = self.network.layout.bytes_per_second.unwrap_or(u64::MAX);
+        let sent_us = &mut self.network.route(from, to).busy_until_us[usize::from(is_large)];
+        *sent_us = self.time_us.max(*sent_us) + frame.len() as u64 * 1_000_000 / rate;
+        let mut at_us = *sent_us + self.delay_us(from, to);
         let dial = self.network.dial(way);
         // A large frame has a stream of its own and may be overtaken.
-        if frame.len() <= SHARED_STREAM_BODY_BYTES_MAX {
+        if !is_large {
             let arrived_us = &mut dial.arrived_us[direction][class];
             at_us = at_us.max(*arrived_us);
             *arrived_us = at_us;
-        } else if let Some(rate) = large_bytes_per_second {
-            at_us += frame.len() as u64 * 1_000_000 / rate;
         }
         let number = dial.number;
         self.queue.push(at_us, Event::Deliver { way, number, direction: direction as u8, frame });

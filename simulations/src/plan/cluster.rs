@@ -64,7 +64,12 @@ pub(super) fn draw_machine(measured: bool, random: &mut Random) -> Machine {
 /// Draws the delays and losses of messages: from one rack to distant datacenters.
 pub(super) fn draw_network(measured: bool, random: &mut Random) -> Network {
     if measured {
-        return Network { delay_us_min: 50, delay_us_mean: 100, loss_ppm: 0 };
+        return Network {
+            delay_us_min: 50,
+            delay_us_mean: 100,
+            loss_ppm: 0,
+            bytes_per_second: None,
+        };
     }
     let delay_us_mean = match random.below(5) {
         0 => 20_000,
@@ -72,7 +77,10 @@ pub(super) fn draw_network(measured: bool, random: &mut Random) -> Network {
         _ => 100 + random.below(400),
     };
     let loss_ppm = if random.below(3) == 0 { random.below(20_000) } else { 0 };
-    Network { delay_us_min: 20 + random.below(200), delay_us_mean, loss_ppm }
+    let delay_us_min = 20 + random.below(200);
+    // One run in ten has links of 2 to 22 MB/s.
+    let bytes_per_second = delay_us_min.is_multiple_of(10).then_some(delay_us_min * 100_000);
+    Network { delay_us_min, delay_us_mean, loss_ppm, bytes_per_second }
 }
 
 /// Draws the limits of the nodes. Each limit is unusually low in a quarter of the runs.

@@ -73,3 +73,13 @@ pub(super) fn enlarge_values(schedule: &mut Schedule) {
         }
     }
 }
+
+/// Gives virtual nodes thousands of keys, so that their repair takes many steps.
+pub(super) fn crowd_vnodes(schedule: &mut Schedule, length_ms: u64) {
+    const KEYS: u64 = 4_500;
+    schedule.vnodes = 2;
+    for key in 0..KEYS {
+        schedule.plan(length_ms * key / KEYS, key, (0, 10_000 + key), Action::Put);
+    }
+    schedule.put_in_order();
+}

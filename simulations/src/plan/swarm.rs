@@ -12,7 +12,7 @@ use super::cluster::{
 };
 use super::fault_mix::draw_faults;
 use super::focus::{plan_disk_losses, plan_old_merges, plan_sloppy_tables};
-use super::load::{draw_operations, enlarge_values};
+use super::load::{crowd_vnodes, draw_operations, enlarge_values};
 use super::member_mix::{changes_members, plan_member_changes};
 use super::{Action, BUCKET_ENDS_MS, Kind, Profile, Rarities, Schedule, kinds, stream, wide};
 
@@ -66,6 +66,10 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         }
     };
     draw_operations(&mut schedule, length_ms, every_us, profile);
+    // A prime, so that such runs have all the kinds of faults below.
+    if profile == Profile::Swarm && nodes < 10 && seed.is_multiple_of(97) {
+        crowd_vnodes(&mut schedule, length_ms);
+    }
     if !measured && (10..=13).contains(&(seed % 16)) {
         enlarge_values(&mut schedule);
     }

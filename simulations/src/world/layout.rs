@@ -46,7 +46,7 @@ pub(crate) fn layout(schedule: &Schedule) -> Layout {
             delay_us_mean: schedule.network.delay_us_mean,
             distance_us: schedule.datacenters.as_ref().map_or(0, |it| it.distance_us),
             loss_ppm: schedule.network.loss_ppm,
-            large_bytes_per_second: None,
+            bytes_per_second: schedule.network.bytes_per_second,
             keeps_merges: schedule.faults.iter().any(|it| matches!(it.fault, Fault::Echo { .. })),
         },
         clients: clients.map(|number| client(number, schedule)).collect(),
@@ -133,6 +133,7 @@ pub(super) fn configure(config: &mut CoreConfig, schedule: &Schedule) {
     config.unacknowledged_writes_max = config.operations_max;
     config.storage_requests_max = rarities.storage_requests_max as usize;
     config.read_patience_ms = rarities.read_patience_ms;
+    config.slice_bytes = rarities.memory_bytes_max as usize / 16;
     config.lease_ms = rarities.lease_ms;
     config.repair_interval_ms = rarities.repair_interval_ms;
     // Runs are too short for the real interval between datacenters.

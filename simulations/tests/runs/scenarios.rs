@@ -162,7 +162,12 @@ fn a_read_includes_a_write_that_was_just_acknowledged() {
             Machine { offset_ms: 1918, drift_ppm: -9, sync_us: 1681, read_us: 181 },
             Machine { offset_ms: -1211, drift_ppm: 16, sync_us: 1316, read_us: 0 },
         ],
-        network: Network { delay_us_min: 87, delay_us_mean: 3000, loss_ppm: 0 },
+        network: Network {
+            delay_us_min: 87,
+            delay_us_mean: 3000,
+            loss_ppm: 0,
+            bytes_per_second: None,
+        },
         tables: vec![Table::majorities(Siblings, 3)],
         clients: 5,
         rarities: Rarities {

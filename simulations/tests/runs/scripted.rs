@@ -14,7 +14,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture, Shared, abortable};
 use quoit_objects::{Answered, Cluster, Failed};
 use quoit_protocol::change::{ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
@@ -39,6 +39,10 @@ struct State {
     rows: BTreeMap<(TableId, Key), (Option<Sibling>, Bytes)>,
     now_ms: u64,
     requests: u64,
+    /// The size of the values that gets have returned.
+    got_bytes: usize,
+    /// The end of the present round trip, while these are counted.
+    arrival: Option<Shared<BoxFuture<'static, ()>>>,
     draws: u128,
     /// The virtual node whose keys cannot be listed.
     unreachable: Option<VnodeIndex>,
@@ -53,6 +57,8 @@ impl Memory {
             rows: BTreeMap::new(),
             now_ms: 1_000 * DAY_MS,
             requests: 0,
+            got_bytes: 0,
+            arrival: None,
             draws: 0,
             unreachable: None,
             rivals: Vec::new(),
@@ -61,6 +67,21 @@ impl Memory {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap()
+    }
+
+    /// The result of a future, and how often it has waited for answers.
+    fn round_trips<T>(&self, work: impl Future<Output = T>) -> (T, usize) {
+        let mut work = pin!(work);
+        for round_trips in 0.. {
+            let (travelling, arrive) = abortable(std::future::pending::<()>());
+            self.state().arrival = Some(travelling.map(drop).boxed().shared());
+            if let Some(result) = (0..10).find_map(|_| work.as_mut().now_or_never()) {
+                self.state().arrival = None;
+                return (result, round_trips);
+            }
+            arrive.abort();
+        }
+        unreachable!("the range has no end")
     }
 
     fn run_rival(&self) {
@@ -95,7 +116,10 @@ impl Cluster for Memory {
             return ready(Err(Failed { error, change: None })).boxed();
         }
         let answer = self.state().answer(request.message());
-        ready(Ok(Answered { answer, service: Default::default() })).boxed()
+        let arrival = self.state().arrival.clone();
+        OptionFuture::from(arrival)
+            .map(|_| Ok(Answered { answer, service: Default::default() }))
+            .boxed()
     }
 
     /// Advances the time, and lets other futures run once.
@@ -123,10 +147,16 @@ impl State {
     fn answer(&mut self, request: &ClientRequest) -> Answer {
         self.requests += 1;
         let time = self.time();
-        match request {
+        match &request.clone().for_everything() {
             ClientRequest::Get(get) => {
                 let (value, context) = self.get(get.head.table, &get.key);
-                let siblings = Vec::from_iter(value);
+                let mut siblings = Vec::from_iter(value);
+                for sibling in &mut siblings {
+                    if let ClientRequest::GetPart(part) = request {
+                        sibling.cut(part.bytes.clone(), self.record.token(&get.key.partition));
+                    }
+                    self.got_bytes += sibling.value.len();
+                }
                 Answer::Got(Got { time, siblings, context, answered: 1, repaired: false })
             }
             ClientRequest::Write(write) => {
@@ -142,7 +172,19 @@ impl State {
                     siblings: vec![value.clone()],
                     context: Bytes::new(),
                 });
-                Answer::Page(Page { time, items: items.collect(), after: None })
+                let is_within = |sort: &Bytes| {
+                    *sort >= scan.from && scan.to.as_ref().is_none_or(|to| sort < to)
+                };
+                let mut items = Vec::from_iter(items.filter(|it| is_within(&it.key.sort)));
+                if matches!(request, ClientRequest::ScanFolders(_)) {
+                    items.dedup_by_key(|it| {
+                        it.key.sort.split(|byte| *byte == b'/').next().map(Vec::from)
+                    });
+                }
+                let has_more = items.len() > scan.limit as usize;
+                items.truncate(scan.limit as usize);
+                let after = items.last().filter(|_| has_more).map(|it| it.key.clone());
+                Answer::Page(Page { time, items, after })
             }
             ClientRequest::ExportKeys(export) => {
                 Answer::Other(ClientResponse::KeyPage(self.keys(&export.0)))

@@ -72,6 +72,9 @@ pub struct PageRange<'a> {
     pub to: Option<&'a [u8]>,
     /// The order of the rows. A descending page begins with the greatest key of the range.
     pub direction: Direction,
+    /// A position in sort keys, and a delimiter. After a live key that has the delimiter there or later, an ascending page skips the keys
+    /// that are equal up to the delimiter's end.
+    pub folders: Option<&'a (usize, Bytes)>,
 }
 
 impl<'a> PageRange<'a> {
@@ -80,7 +83,7 @@ impl<'a> PageRange<'a> {
 
     /// The keys from `from` (included) to `to` (excluded), ascending.
     pub const fn ascending(from: &'a [u8], to: Option<&'a [u8]>) -> Self {
-        Self { from, to, direction: Direction::Ascending }
+        Self { from, to, direction: Direction::Ascending, folders: None }
     }
 }
 

@@ -62,9 +62,14 @@ impl ChunkId {
     }
 }
 
+/// The size of a chunk's value before the data.
+pub(super) fn head_bytes(key: &str) -> usize {
+    3 + key.len()
+}
+
 /// The beginning of the value of a chunk, with room for this number of bytes. `key` has been checked.
 pub(super) fn begin_value(key: &str, room: usize) -> BytesMut {
-    let mut value = BytesMut::with_capacity(3 + key.len() + room);
+    let mut value = BytesMut::with_capacity(head_bytes(key) + room);
     value.put_u8(FORMAT);
     value.put_u16(u16::try_from(key.len()).expect("the length of a key is limited"));
     value.put_slice(key.as_bytes());

@@ -7,12 +7,13 @@
 //! The first k shards are the data, padded with zeros. The others are its Reed-Solomon parity.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
 use quoit_ring::Code;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::chunk::{begin_value, split_value};
+use super::chunk::{begin_value, head_bytes, split_value};
 use crate::Error;
 
 /// Shards are a multiple of this number of bytes. Only for such sizes does `reed-solomon-simd` keep its output between versions.
@@ -74,6 +75,21 @@ pub(crate) fn decode(code: Code, fragments: &Fragments) -> Result<Bytes, Error> 
     shards.values().for_each(|shard| value.put_slice(shard));
     value.truncate(start + head.length);
     if xxh3_64(&value[start..]) == head.checksum { Ok(value.freeze()) } else { Err(UNREADABLE) }
+}
+
+/// Where some bytes of a chunk with `length` bytes of data are: seats, each with positions in the value of its fragment.
+pub(super) fn places(
+    code: Code,
+    key: &str,
+    length: usize,
+    wanted: Range<usize>,
+) -> impl Iterator<Item = (u8, Range<usize>)> + use<> {
+    let (head, size) = (head_bytes(key) + HEAD_BYTES, shard_bytes(code, length));
+    (0..code.data()).filter_map(move |seat| {
+        let within = |at: usize| head + at.saturating_sub(usize::from(seat) * size).min(size);
+        Some((seat, within(wanted.start)..within(wanted.end)))
+            .filter(|(_, bytes)| !bytes.is_empty())
+    })
 }
 
 /// The head and the shard of a fragment; `None` unless it is one of this code and this seat.

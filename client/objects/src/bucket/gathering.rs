@@ -14,7 +14,7 @@ use crate::Error;
 use crate::table::{Pending, Table};
 
 /// How long a reader waits for the fragments of data before it asks for the parity, in milliseconds.
-const HEDGE_MS: u64 = 100;
+pub(super) const HEDGE_MS: u64 = 100;
 
 /// The request for a fragment, with its seat.
 type Asked = BoxFuture<'static, (u8, Result<Option<Bytes>, Error>)>;

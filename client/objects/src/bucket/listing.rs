@@ -4,17 +4,19 @@
 //! key, so nobody keeps anything between pages.
 
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::record::{OPEN, escaped, of_open_row, open_key};
 use super::{Bucket, Multipart, Object};
-use crate::table::{BATCH, PAGE_ROWS, in_batches};
+use crate::directory::folders::Folders;
+use crate::table::{BATCH, PAGE_ROWS};
 use crate::{Cursor, Error, Id, KEY_BYTES_MAX};
 
 /// Least number of entries that a request asks for. Some may be surplus.
 const ROWS_MIN: usize = 16;
-/// Number of entries in the first request of a listing with a delimiter. They may all have one common prefix.
-const FIRST_ROWS: usize = 128;
+/// Maximum number of reads that a listing has in flight.
+const WINDOW: usize = 256;
 
 /// What a page of a listing is to have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,7 +61,8 @@ pub struct UploadListing {
 struct Group {
     /// `None` for a single key that is listed by itself.
     prefix: Option<String>,
-    keys: Vec<String>,
+    /// The first key.
+    key: String,
 }
 
 impl Default for ListingRange {
@@ -81,23 +84,24 @@ impl ListingRange {
 
     /// The common prefix under which a key is listed.
     fn common_prefix<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let rest = key.strip_prefix(&self.prefix).filter(|_| !self.delimiter.is_empty())?;
-        Some(&key[..self.prefix.len() + rest.find(&self.delimiter)? + self.delimiter.len()])
+        let folder = self.folders().filter(|_| key.starts_with(&self.prefix))?.of(key.as_bytes())?;
+        key.get(..folder.len())
+    }
+
+    /// `None` if no key can have the delimiter.
+    fn folders(&self) -> Option<Folders<'_>> {
+        let folders = Folders { start: self.prefix.len(), delimiter: self.delimiter.as_bytes() };
+        (1..=KEY_BYTES_MAX).contains(&self.delimiter.len()).then_some(folders)
     }
 
     fn group(&self, keys: Vec<Bytes>) -> Vec<Group> {
-        let mut groups: Vec<Group> = Vec::new();
-        for key in keys.iter().filter_map(|key| str::from_utf8(key).ok()) {
-            let prefix = self.common_prefix(key);
-            match groups
-                .last_mut()
-                .filter(|last| prefix.is_some() && last.prefix.as_deref() == prefix)
-            {
-                Some(last) => last.keys.push(key.to_owned()),
-                None => groups
-                    .push(Group { prefix: prefix.map(str::to_owned), keys: vec![key.to_owned()] }),
-            }
-        }
+        let group = |key: &str| Group {
+            prefix: self.common_prefix(key).map(str::to_owned),
+            key: key.to_owned(),
+        };
+        let mut groups =
+            Vec::from_iter(keys.iter().filter_map(|key| str::from_utf8(key).ok()).map(group));
+        groups.dedup_by(|next, first| first.prefix.is_some() && next.prefix == first.prefix);
         groups
     }
 }
@@ -109,32 +113,34 @@ impl Bucket {
     /// Any error of a read.
     pub async fn list(&self, range: &ListingRange) -> Result<Listing, Error> {
         let limit = range.limit.min(PAGE_ROWS as usize);
-        let mut cursor =
-            Cursor::ascending(range.prefix.clone().into(), past(range.prefix.as_bytes()));
+        let mut cursor = Cursor::of_prefix(range.prefix.as_bytes());
         match range.common_prefix(&range.after) {
-            Some(prefix) => seek_past(&mut cursor, prefix.as_bytes()),
+            Some(prefix) => cursor.pass_prefix(prefix.as_bytes()),
             None => cursor.from = cursor.from.max([range.after.as_bytes(), &[0]].concat().into()),
         }
         // One more than the limit shows whether a further page follows.
         let mut found: Vec<(Option<String>, Object)> = Vec::new();
-        let mut rows = if range.delimiter.is_empty() { PAGE_ROWS as usize } else { FIRST_ROWS };
+        let mut ranges = 1;
         while limit > 0 && found.len() <= limit && !cursor.is_finished() {
-            let asked = rows.min(limit + 1 - found.len()).clamp(ROWS_MIN, PAGE_ROWS as usize);
-            let mut groups =
-                range.group(self.directory.next_keys(&mut cursor, asked as u32).await?).into_iter();
-            // If the common prefixes are large, most entries of a page are read in vain.
-            rows = if range.delimiter.is_empty() { rows } else { 4 * groups.len() };
-            while found.len() <= limit && groups.len() > 0 {
-                let batch = Vec::from_iter(groups.by_ref().take(limit + 1 - found.len()));
-                found.extend(
-                    in_batches(batch, |group| self.first_of(group).boxed())
-                        .await?
-                        .into_iter()
-                        .flatten(),
-                );
+            let lacking = limit + 1 - found.len();
+            let rows = |count: usize| count.clamp(ROWS_MIN, PAGE_ROWS as usize) as u32;
+            let groups = range.group(match range.folders() {
+                None => self.directory.next_keys(&mut cursor, rows(lacking)).await?,
+                Some(folders) => {
+                    let rows = rows(lacking.min(4 * lacking / ranges));
+                    self.directory.next_folders(&mut cursor, &folders, ranges, rows).await?
+                }
+            });
+            // The next ranges probably have as many folders as these.
+            ranges = (ranges * lacking / groups.len().max(1)).clamp(1, WINDOW);
+            if let Some(Group { prefix: Some(prefix), .. }) = groups.last() {
+                cursor.pass_prefix(prefix.as_bytes());
             }
-            if let Some((Some(prefix), _)) = found.last() {
-                seek_past(&mut cursor, prefix.as_bytes());
+            let mut groups = groups.into_iter();
+            while found.len() <= limit && groups.len() > 0 {
+                let next = groups.by_ref().take(limit + 1 - found.len());
+                let reads = Vec::from_iter(next.map(|group| self.first_of(group).boxed()));
+                found.extend(found_in_window(reads).await?);
             }
         }
         let mut listing = Listing::default();
@@ -155,21 +161,20 @@ impl Bucket {
     /// The first object of a group, with the group's prefix.
     async fn first_of(
         &self,
-        Group { prefix, mut keys }: Group,
+        Group { prefix, key }: Group,
     ) -> Result<Option<(Option<String>, Object)>, Error> {
+        let mut first = self.head(&key).await?;
         // The first key nearly always has an object.
-        let mut count = 1;
-        while !keys.is_empty() {
-            let batch = Vec::from_iter(keys.drain(..count.min(keys.len())));
-            let objects =
-                in_batches(batch, |key: String| async move { self.head(&key).await }.boxed())
-                    .await?;
-            if let Some(object) = objects.into_iter().flatten().next() {
-                return Ok(Some((prefix, object)));
-            }
-            count = BATCH;
+        let mut rest = prefix.as_ref().map(|prefix| Cursor::of_prefix(prefix.as_bytes()));
+        while let Some(cursor) = rest.as_mut().filter(|it| first.is_none() && !it.is_finished()) {
+            let keys = self.directory.next_keys(cursor, BATCH as u32).await?;
+            let keys = keys.iter().filter_map(|key| str::from_utf8(key).ok());
+            first = found_in_window(keys.map(|key| self.head(key).boxed()).collect())
+                .await?
+                .into_iter()
+                .next();
         }
-        Ok(None)
+        Ok(first.map(|object| (prefix, object)))
     }
 
     /// Reads one page of the open multipart uploads. With `after_upload`, it begins with the later uploads of the key `range.after`.
@@ -187,20 +192,19 @@ impl Bucket {
                 "a prefix or a marker may have {KEY_BYTES_MAX} bytes"
             )));
         }
-        let prefix = escaped(&range.prefix);
-        let mut cursor = Cursor::ascending(prefix.clone().into(), past(&prefix));
+        let mut cursor = Cursor::of_prefix(&escaped(&range.prefix));
         match (range.common_prefix(&range.after), after_upload) {
-            (Some(prefix), _) => seek_past(&mut cursor, &escaped(prefix)),
-            (None, Some(upload)) => seek_past(&mut cursor, &open_key(&range.after, upload).sort),
-            (None, None) => seek_past(&mut cursor, &[&escaped(&range.after)[..], &[0, 0]].concat()),
+            (Some(prefix), _) => cursor.pass_prefix(&escaped(prefix)),
+            (None, Some(upload)) => cursor.pass_prefix(&open_key(&range.after, upload).sort),
+            (None, None) => cursor.pass_prefix(&[&escaped(&range.after)[..], &[0, 0]].concat()),
         }
         let mut last = None;
         while limit > 0 && !cursor.is_finished() {
-            let page = self.uploads.page(&OPEN, &mut cursor, BATCH as u32).await?;
-            let rows =
-                Vec::from_iter(page.items.iter().filter_map(|item| of_open_row(&item.key.sort)));
-            let open = in_batches(rows, |row| self.if_open(row).boxed()).await?;
-            for (key, upload, multipart) in open.into_iter().flatten() {
+            let page =
+                self.uploads.page(&OPEN, &mut cursor, limit.clamp(BATCH, WINDOW) as u32).await?;
+            let rows = page.items.iter().filter_map(|item| of_open_row(&item.key.sort));
+            let reads = rows.map(|row| self.if_open(row).boxed()).collect();
+            for (key, upload, multipart) in found_in_window(reads).await? {
                 let prefix = range.common_prefix(&key).map(str::to_owned);
                 if prefix.is_some() && prefix.as_ref() == listing.prefixes.last() {
                     continue;
@@ -220,7 +224,7 @@ impl Bucket {
                 }
             }
             if let Some((prefix, None)) = &last {
-                seek_past(&mut cursor, &escaped(prefix));
+                cursor.pass_prefix(&escaped(prefix));
             }
         }
         Ok(listing)
@@ -237,17 +241,13 @@ impl Bucket {
     }
 }
 
-/// The least key after all that begin with a prefix; `None` if there is none.
-fn past(prefix: &[u8]) -> Option<Bytes> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
-}
-
-/// Leaves out the keys that begin with a prefix, and all before them.
-fn seek_past(cursor: &mut Cursor, prefix: &[u8]) {
-    match past(prefix) {
-        _ if cursor.is_finished() => {}
-        Some(next) => cursor.from = next.max(cursor.from.clone()),
-        None => cursor.finish(),
-    }
+/// What these reads find, in their order. [`WINDOW`] of them run at a time.
+fn found_in_window<'a, T: Send + 'a>(
+    reads: Vec<BoxFuture<'a, Result<Option<T>, Error>>>,
+) -> BoxFuture<'a, Result<Vec<T>, Error>> {
+    stream::iter(reads)
+        .buffered(WINDOW)
+        .try_filter_map(|found| async { Ok(found) })
+        .try_collect()
+        .boxed()
 }

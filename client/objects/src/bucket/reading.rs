@@ -8,12 +8,14 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::Code;
+use futures_util::future::{Either, select, try_join_all};
+use quoit_ring::{Code, Level};
 
-use super::chunk::{ChunkId, FirstAttempt, split_value};
+use super::chunk::{ChunkId, FirstAttempt, head_bytes, split_value};
+use super::gathering::HEDGE_MS;
 use super::manifest::{Content, PartList};
 use super::record::{Record, State, record_key};
-use super::{Bucket, Object, Part};
+use super::{Bucket, Object, Part, fragment};
 use crate::format::Stored;
 use crate::table::RACES_MAX;
 use crate::{Error, Id};
@@ -31,8 +33,8 @@ pub struct Reader {
     chunk_bytes: u64,
     /// The code, if the object is large enough to have fragments.
     code: Option<Code>,
-    /// What has not been asked for: attempts, each with a range of its bytes.
-    left: VecDeque<(Id, Range<u64>)>,
+    /// What has not been asked for: attempts, each with its size and a range of its bytes.
+    left: VecDeque<(Id, u64, Range<u64>)>,
     asked: VecDeque<Asked>,
     ahead: usize,
     /// The monotonic clock at which the grace period is extended next.
@@ -46,6 +48,8 @@ struct Asked {
     wanted: Range<usize>,
     /// The first attempt, until its answer is awaited.
     first: Option<FirstAttempt>,
+    /// Takes the place of the first attempt if only a part of the chunk is wanted. It finds the wanted bytes.
+    part: Option<FirstAttempt>,
 }
 
 impl fmt::Debug for Reader {
@@ -98,7 +102,7 @@ impl Bucket {
         for (attempt, size) in runs {
             let within =
                 range.start.saturating_sub(offset)..range.end.saturating_sub(offset).min(size);
-            reader.left.extend((!within.is_empty()).then_some((attempt, within)));
+            reader.left.extend((!within.is_empty()).then_some((attempt, size, within)));
             offset += size;
         }
         Ok(reader)
@@ -141,7 +145,14 @@ impl Reader {
         }
         self.extend_grace().await;
         self.ask_ahead();
-        let Asked { chunk, wanted, first } = self.asked.front_mut().expect("a chunk was asked for");
+        let Asked { chunk, wanted, first, part } =
+            self.asked.front_mut().expect("a chunk was asked for");
+        if let Some(part) = part.take()
+            && let Some(bytes) = part.await
+        {
+            self.asked.pop_front();
+            return Ok(Some(bytes));
+        }
         let first = first.take().unwrap_or_else(|| self.bucket.ask_for_chunk(*chunk, self.code));
         let value = self.bucket.chunk_after(*chunk, first.await).await?;
         let (key, data) = split_value(&value)?;
@@ -155,20 +166,26 @@ impl Reader {
 
     fn ask_ahead(&mut self) {
         while self.asked.len() <= self.ahead
-            && let Some((attempt, range)) = self.left.front_mut()
+            && let Some((attempt, size, range)) = self.left.front_mut()
         {
             let (number, skipped) =
                 (range.start / self.chunk_bytes, range.start % self.chunk_bytes);
             let length = (range.end - range.start).min(self.chunk_bytes - skipped);
+            let whole = self.chunk_bytes.min(*size - number * self.chunk_bytes);
             // No chunk has the greatest number, so a manifest with a wrong size ends in an error.
             let number = u32::try_from(number).unwrap_or(u32::MAX);
             let chunk = ChunkId { upload: self.upload, attempt: *attempt, number };
             let wanted = skipped as usize..(skipped + length) as usize;
-            self.asked.push_back(Asked {
-                chunk,
-                wanted,
-                first: Some(self.bucket.ask_for_chunk(chunk, self.code)),
+            let part = (length < whole).then(|| {
+                self.bucket.ask_for_part(
+                    &self.key,
+                    (chunk, whole as usize),
+                    wanted.clone(),
+                    self.code,
+                )
             });
+            let first = part.is_none().then(|| self.bucket.ask_for_chunk(chunk, self.code));
+            self.asked.push_back(Asked { chunk, wanted, first, part });
             range.start += length;
             if range.is_empty() {
                 self.left.pop_front();
@@ -189,6 +206,32 @@ impl Reader {
 }
 
 impl Bucket {
+    /// Asks the nearest replica for some bytes of a chunk with `length` bytes of data, and with `code` also the seats that have them.
+    fn ask_for_part(
+        &self,
+        key: &str,
+        (chunk, length): (ChunkId, usize),
+        wanted: Range<usize>,
+        code: Option<Code>,
+    ) -> FirstAttempt {
+        let bytes = head_bytes(key) + wanted.start..head_bytes(key) + wanted.end;
+        let replica = self.chunks.get_part(chunk.key(), bytes, Some(Level::LocalOne));
+        let ask = |(seat, bytes)| self.fragments(seat).get_part(chunk.key(), bytes, None);
+        let seats =
+            code.map(|code| try_join_all(fragment::places(code, key, length, wanted).map(ask)));
+        let cluster = self.chunks.cluster.clone();
+        Box::pin(async move {
+            if let Ok(Some(bytes)) = replica.await {
+                return Some(bytes);
+            }
+            // If a seat is away or slow, the whole chunk is decoded.
+            let Either::Left((Ok(parts), _)) = select(seats?, cluster.sleep(HEDGE_MS)).await else {
+                return None;
+            };
+            Some(parts.into_iter().collect::<Option<Vec<_>>>()?.concat().into())
+        })
+    }
+
     async fn renew_if_dead(&self, upload: Id) -> Result<(), Error> {
         for _ in 0..RACES_MAX {
             let held = self.uploads.get(record_key(upload)).await?;

@@ -31,6 +31,13 @@ impl Cursor {
         Self { from, to, is_descending: false }
     }
 
+    /// The keys that begin with a prefix, ascending.
+    pub(crate) fn of_prefix(prefix: &[u8]) -> Self {
+        let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
+        let to = last.map(|last| [&prefix[..last], &[prefix[last] + 1]].concat().into());
+        Self::ascending(Bytes::copy_from_slice(prefix), to)
+    }
+
     pub(crate) fn of_range(range: &Range) -> Self {
         Self::ascending(range.from.clone(), range.to.clone())
     }
@@ -49,12 +56,21 @@ impl Cursor {
         }
     }
 
+    /// Leaves out the keys that begin with a prefix, and all lesser ones.
+    pub(crate) fn pass_prefix(&mut self, prefix: &[u8]) {
+        match Self::of_prefix(prefix).to {
+            _ if self.is_finished() => {}
+            Some(next) => self.from = next.max(self.from.clone()),
+            None => self.finish(),
+        }
+    }
+
     pub(crate) fn finish(&mut self) {
         self.to = Some(self.from.clone());
     }
 
     /// The next range of a view, and the keys of this cursor in it.
-    fn next_range(&self, view: &View) -> (Range, Self) {
+    pub(super) fn next_range(&self, view: &View) -> (Range, Self) {
         let range = match self.is_descending {
             true => view.map.range_before(self.to.as_ref()),
             false => view.map.range_of(&self.from),
@@ -70,7 +86,7 @@ impl Cursor {
         (range, within)
     }
 
-    fn pass_range(&mut self, range: Range) {
+    pub(super) fn pass_range(&mut self, range: Range) {
         match (self.is_descending, range.to) {
             (true, _) => self.to = Some(range.from),
             (false, Some(to)) => self.from = to,

@@ -75,6 +75,18 @@ fn all_requests_have_the_listed_facts() {
         ),
         (write(Some(Bytes::new()), Expiry::Never, false).into(), "6 write Never unknown Put -"),
         (crate::ScanDescending(scan.clone()).into(), "7 read Hedged - Scan -"),
+        (
+            Box::new(crate::ScanFolders { scan: scan.clone(), folders: (0, "/".into()) }).into(),
+            "5 read Hedged - Scan -",
+        ),
+        (
+            Box::new(crate::GetPart {
+                get: Get { head: head(), key: key(), at_least: Seen::default() },
+                bytes: 0..1,
+            })
+            .into(),
+            "5 read Hedged - Get -",
+        ),
         (scan.into(), "5 read Hedged - Scan -"),
         (export.clone().into(), "5 read Hedged - Export -"),
         (

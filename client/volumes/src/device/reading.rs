@@ -1,10 +1,10 @@
 //! Reads: lists the keys of a region once, lays its pieces over each other, and gets those that show.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, Shared};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use quoit_objects::table::PAGE_ROWS;
 use quoit_protocol::Key;
@@ -22,15 +22,8 @@ pub(super) const AT_ONCE: usize = 32;
 const FIRST_PAGE_KEYS: u32 = 48;
 /// Maximum number of bytes that one call of [`Device::stretches`] describes.
 const DESCRIBED_BYTES_MAX: u64 = 64 * REGION_BYTES;
-/// Number of partly read pieces whose values are kept. Small sequential reads need each many times.
-const FETCHES_MAX: usize = 128;
 
 static ZEROS: [u8; 64 << 10] = [0; _];
-
-/// The value of a piece, or its reading; `None` if the piece is gone.
-type Fetch = Shared<BoxFuture<'static, Result<Option<Bytes>, Error>>>;
-/// The latest pieces of which only a part was read, oldest first.
-pub(super) type Fetches = VecDeque<(Piece, Fetch)>;
 
 /// Adjacent bytes that are all stored, or all not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,13 +127,13 @@ impl Device {
             let zeros = |at| Bytes::from_static(&ZEROS[..ZEROS.len().min(length - at)]);
             return Ok((0..length).step_by(ZEROS.len()).map(zeros).collect());
         };
-        let is_whole = extent.sectors == (piece.start..piece.end);
-        match self.value(region, piece, is_whole).await? {
-            Some(value) if is_whole => Ok(vec![value]),
-            // A slice would keep the whole piece in memory.
-            Some(value) => Ok(vec![Bytes::copy_from_slice(
-                &value[bytes_of(&(piece.start..extent.sectors.start))..][..length],
-            )]),
+        let skipped = bytes_of(&(piece.start..extent.sectors.start));
+        let bytes = skipped..skipped + length;
+        if let Some(value) = self.state().log.value(piece) {
+            return Ok(vec![Bytes::copy_from_slice(&value[bytes])]);
+        }
+        match self.source.fetch(region, piece, bytes).await? {
+            Some(value) => Ok(vec![value]),
             None if self
                 .extents((region, extent.sectors))
                 .await?
@@ -152,34 +145,6 @@ impl Device {
             // The piece was overwritten and collected meanwhile, so the read begins again.
             None => Err(quoit_objects::Error::Contended.into()),
         }
-    }
-
-    async fn value(
-        &self,
-        region: Region,
-        piece: Piece,
-        is_whole: bool,
-    ) -> Result<Option<Bytes>, Error> {
-        let fetch = {
-            let mut state = self.state();
-            if let Some(value) = state.log.value(piece) {
-                return Ok(Some(value));
-            }
-            let known = state.fetches.iter().rfind(|it| it.0 == piece).map(|it| it.1.clone());
-            known.unwrap_or_else(|| {
-                let fetch = Arc::clone(&self.source).fetch(region, piece).boxed().shared();
-                state.fetches.extend((!is_whole).then(|| (piece, fetch.clone())));
-                if state.fetches.len() > FETCHES_MAX {
-                    state.fetches.pop_front();
-                }
-                fetch
-            })
-        };
-        let value = fetch.await;
-        if !matches!(value, Ok(Some(_))) {
-            self.state().fetches.retain(|it| it.0 != piece);
-        }
-        value
     }
 
     /// Repeats a reading while the cluster is unavailable, for [`Tuning::patience_s`](crate::Tuning::patience_s).
@@ -224,12 +189,17 @@ impl Source {
     }
 
     /// A piece never changes, so the nearest replica will do if it has the piece.
-    async fn fetch(self: Arc<Self>, region: Region, piece: Piece) -> Result<Option<Bytes>, Error> {
-        let get = |level| self.volumes.pieces.get_at(piece.key(region), Some(level));
-        let value = match get(Level::LocalOne).await.ok().and_then(|it| it.answer.value()) {
-            None => get(Level::Quorum).await?.answer.value(),
-            value => value,
-        };
-        Ok(value.filter(|value| value.len() == bytes_of(&(piece.start..piece.end))))
+    async fn fetch(
+        &self,
+        region: Region,
+        piece: Piece,
+        bytes: Range<usize>,
+    ) -> Result<Option<Bytes>, Error> {
+        let get =
+            |level| self.volumes.pieces.get_part(piece.key(region), bytes.clone(), Some(level));
+        match get(Level::LocalOne).await {
+            Ok(Some(part)) => Ok(Some(part)),
+            Ok(None) | Err(_) => Ok(get(Level::Quorum).await?),
+        }
     }
 }

@@ -21,6 +21,7 @@
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
 mod direction;
+mod folders;
 mod merging;
 mod read_repair;
 mod registers;
@@ -120,6 +121,8 @@ pub(crate) struct ScanParts {
     pub(crate) index_lag_ms: Option<u64>,
     /// Whether the client wants no values. Then no replica is repaired.
     pub(crate) has_only_keys: bool,
+    /// See [`quoit_protocol::ScanFolders`].
+    pub(crate) folders: Option<(usize, Bytes)>,
     pub(crate) level: Level,
     pub(crate) tally: Tally,
 }
@@ -193,6 +196,7 @@ impl ScanOperation {
             with_values: !self.parts.has_only_keys
                 && (self.wants_all_values || !tally.has_waiting()),
             takes_floor: understands_floors(node, turn.cluster),
+            folders: self.folders_for(node, turn),
         };
         self.parts.tally.ask(node);
         let slot = u16::try_from(slot).expect("N has 8 bits");
@@ -328,6 +332,9 @@ impl ScanOperation {
     fn merge(&mut self, turn: &mut Turn<'_>) -> Progress {
         self.wake_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.parts.tally));
         let pages = std::mem::take(&mut self.pages);
+        if self.parts.folders.is_some() {
+            return self.answer_folders(&pages, turn);
+        }
         self.floor = self.floors.greatest(pages.iter().map(|(node, ..)| *node));
         let merging = Merging {
             floors: &self.floors,

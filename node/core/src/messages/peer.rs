@@ -206,6 +206,9 @@ pub struct PeerPage {
     /// Whether the coordinator can decode answers with a floor. Since peer protocol 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_floor: bool,
+    /// See [`quoit_protocol::ScanFolders`]. Since peer protocol 8, and only together with `takes_floor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folders: Option<(usize, Bytes)>,
 }
 
 /// Reads a page of the same range as a [`PeerPage`], but descending: the page begins with the last key before `to`.

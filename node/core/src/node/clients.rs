@@ -3,7 +3,9 @@
 use quoit_protocol::rights::Rights;
 use quoit_protocol::share::SHARE_IS_USED;
 use quoit_protocol::snapshot::SnapshotQuestion;
-use quoit_protocol::{ClientRequest, Export, Failure, FailureCode, Get, Scan, StageKind, Write};
+use quoit_protocol::{
+    ClientRequest, Export, Failure, FailureCode, Get, Scan, ScanFolders, StageKind, Write,
+};
 use quoit_ring::{NodeId, TableId};
 use quoit_storage::engine::Direction;
 
@@ -122,6 +124,14 @@ impl NodeCore {
             ClientRequest::ChangeBackups(ask) => self.on_change_backups(client, ask, now, effects),
             ClientRequest::ReadLane(read) => self.on_read_lane(client, rights, *read, now, effects),
             ClientRequest::Get(get) => self.on_get(origin, get, now, effects),
+            ClientRequest::GetPart(part) => {
+                let token = self.record().map(|record| record.token(&part.get.key.partition));
+                self.shard
+                    .pending
+                    .parts
+                    .extend(token.map(|token| (client, (part.bytes.clone(), token))));
+                self.on_get(origin, part.get, now, effects);
+            }
             ClientRequest::Write(write) => self.begin_write(origin, write, now, effects),
             ClientRequest::ChangeKey(change) => {
                 self.begin_change(origin, KeyMessage::Change(*change), now, effects)
@@ -138,6 +148,7 @@ impl NodeCore {
             ClientRequest::ScanDescending(scan) => {
                 self.on_scan(origin, scan.0, Direction::Descending, now, effects);
             }
+            ClientRequest::ScanFolders(scan) => self.on_scan_folders(origin, *scan, now, effects),
             ClientRequest::QueryIndex(query) => self.on_query_index(origin, *query, now, effects),
             ClientRequest::ExportIndex(export) => {
                 self.on_export_index(origin, *export, now, effects)
@@ -177,6 +188,21 @@ impl NodeCore {
         let id = self.new_id(origin);
         let parts = admission::admit_export(id, origin, export, &mut turn!(self, now, effects));
         let parts = parts.map(|parts| ScanParts { has_only_keys: true, ..parts });
+        self.begin_scan(origin, parts, now, effects);
+    }
+
+    fn on_scan_folders(
+        &mut self,
+        origin: Origin,
+        asked: ScanFolders,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let id = self.new_id(origin);
+        let turn = &mut turn!(self, now, effects);
+        let parts = admission::admit_scan(id, origin, asked.scan, Direction::Ascending, turn);
+        let folders = Some(asked.folders);
+        let parts = parts.map(|parts| ScanParts { has_only_keys: true, folders, ..parts });
         self.begin_scan(origin, parts, now, effects);
     }
 

@@ -76,10 +76,16 @@ impl StorageRequest {
                 rows_max,
                 bytes_max,
                 with_values,
+                folders,
             } => {
                 let reader = reader.for_placement(placement);
                 let floor = reader.floor_at(&from);
-                let range = PageRange { from: &from, to: to.as_deref(), direction };
+                let range = PageRange {
+                    from: &from,
+                    to: to.as_deref(),
+                    direction,
+                    folders: folders.as_deref(),
+                };
                 let page = reader.page(table, range, rows_max, bytes_max, with_values);
                 StorageAnswer::Page(page, floor)
             }

@@ -4,10 +4,11 @@
 //! The outbox notes each request in [`Pending`] at the moment at which it is sent. Coordinators, repair and moves cannot
 //! change these notes in any other way.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use quoit_protocol::{ClientResponse, Export, Get, Key};
-use quoit_ring::{HybridClock, NodeId, TableId, VnodeIndex};
+use quoit_ring::{HybridClock, NodeId, TableId, Token, VnodeIndex};
 
 use super::in_flight::InFlight;
 use super::overload_backoff::OverloadBackoff;
@@ -18,7 +19,7 @@ use super::silences::Silences;
 use super::slices::Slices;
 use super::storage_queue::StorageQueue;
 use super::throttles::Throttles;
-use crate::event::{CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
+use crate::event::{ConnectionId, CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
 use crate::messages::operation::{Job, Routing};
 use crate::messages::tasks::Offer;
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
@@ -39,6 +40,8 @@ pub(crate) struct Pending {
     pub(crate) in_flight: InFlight,
     pub(crate) overload_backoff: OverloadBackoff,
     pub(crate) throttles: Throttles,
+    /// The gets that want only some bytes of their values, each with the token of its key.
+    pub(crate) parts: BTreeMap<(ConnectionId, u64), (Range<usize>, Token)>,
 
     // With peers.
     pub(crate) silences: Silences,

@@ -37,7 +37,15 @@ fn record() -> ClusterRecord {
 
 fn page() -> PeerPage {
     let (from, to) = (Bytes::from_static(b"a"), Some(Bytes::from_static(b"b")));
-    PeerPage { head: head(), from, to, rows_max: 5, with_values: false, takes_floor: true }
+    PeerPage {
+        folders: None,
+        head: head(),
+        from,
+        to,
+        rows_max: 5,
+        with_values: false,
+        takes_floor: true,
+    }
 }
 
 fn head() -> PeerHead {
@@ -166,6 +174,7 @@ fn samples() -> Vec<PeerMessage> {
         .into(),
         MergeAnswer { time, merged: Ok(()) }.into(),
         PeerPage {
+            folders: None,
             head: head(),
             from: bytes.clone(),
             to: None,
@@ -175,6 +184,7 @@ fn samples() -> Vec<PeerMessage> {
         }
         .into(),
         PeerPage {
+            folders: None,
             head: head(),
             from: bytes.clone(),
             to: Some(bytes),

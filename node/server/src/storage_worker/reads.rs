@@ -204,6 +204,7 @@ mod tests {
 
     fn page() -> Request {
         let request = StorageRequest::Page {
+            folders: None,
             table: TableId(1),
             placement: 3.into(),
             from: bytes::Bytes::new(),

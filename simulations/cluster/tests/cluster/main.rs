@@ -6,6 +6,7 @@
 mod alterations;
 mod anti_entropy;
 mod bounds;
+mod bulk;
 mod clients;
 mod clocks;
 mod closings;

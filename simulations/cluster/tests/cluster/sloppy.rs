@@ -196,7 +196,7 @@ fn large_writes_of_a_fallback_reach_their_primary_over_a_slow_link() {
         world.put(by, table, put("k", &value)).expect("fallbacks take the write");
     }
     // All values are in one message, which takes 12 s.
-    world.set_large_bytes_per_second(1_400_000);
+    world.set_bytes_per_second(1_400_000);
     world.recover_all();
     run_until_delivered(&mut world);
     world.end();

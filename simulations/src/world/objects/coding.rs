@@ -104,7 +104,7 @@ impl Cluster for Without {
         request: Request,
         level: Option<Level>,
     ) -> BoxFuture<'static, Result<Answered, Failed>> {
-        match request.message() {
+        match request.message().clone().for_everything() {
             ClientRequest::Get(get) if self.1.contains(&get.head.table) => {
                 Box::pin(async { Ok(Answered::of_value(None)) })
             }

@@ -1,11 +1,11 @@
-//! The times of objects, and writers that race for one key.
+//! The times of objects, writers that race for one key, and the costs of ranges and listings.
 
 use std::sync::Arc;
 
 use quoit_objects::table::{RACES_MAX, key_of};
 use quoit_objects::{
-    Attributes, Bucket, Cluster, Completion, Condition, Directory, Etag, Multipart, Object,
-    ObjectInfo, Tuning,
+    Attributes, Bucket, Cluster, Completion, Condition, Directory, Etag, ListingRange, Multipart,
+    Object, ObjectInfo, Tuning,
 };
 use quoit_protocol::Limits;
 use quoit_ring::{Companion, Table, WallTime};
@@ -134,4 +134,38 @@ fn a_delete_without_a_condition_succeeds_among_faster_puts() {
     contend(&memory);
     assert_eq!(wait(bucket.delete("key", &Condition::default())), Ok(true));
     assert_eq!(wait(bucket.head("key")), Ok(None));
+}
+
+#[test]
+fn a_range_of_4_kib_moves_less_than_16_also_across_chunks() {
+    let memory = Memory::new();
+    let bucket = bucket_in(&memory);
+    let bytes = Vec::from_iter((0..400_000_u32).flat_map(u32::to_be_bytes));
+    put(&bucket, &bytes);
+    for start in [0, 77, (1 << 20) - 100, bytes.len() - 4_096] {
+        memory.state().got_bytes = 0;
+        let mut reader =
+            wait(bucket.read(&head(&bucket, "key"), start as u64..start as u64 + 4_096)).unwrap();
+        let parts = Vec::from_iter(std::iter::from_fn(|| wait(reader.next()).unwrap()));
+        assert_eq!(parts.concat(), bytes[start..][..4_096]);
+        assert!(memory.state().got_bytes <= 16 << 10);
+    }
+}
+
+#[test]
+fn a_page_of_folders_takes_a_few_round_trips_however_many_they_are() {
+    for (folders, objects) in [(30, 40), (900, 2)] {
+        let memory = Memory::new();
+        let bucket = bucket_in(&memory);
+        for number in 0..folders * objects {
+            let mut upload = bucket.upload(&format!("{}/{number}", number % folders), None).unwrap();
+            let info = ObjectInfo::new(0, Etag::of(b""), WallTime(0));
+            wait(upload.publish_and_describe(info, &Condition::default())).unwrap();
+        }
+        let mut range = ListingRange::default();
+        range.delimiter = "/".to_owned();
+        let (listing, round_trips) = memory.round_trips(bucket.list(&range));
+        assert_eq!(listing.unwrap().prefixes.len(), folders);
+        assert!((2..=7).contains(&round_trips), "{folders} folders: {round_trips}");
+    }
 }

@@ -176,3 +176,17 @@ fn a_collection_goes_on_after_a_virtual_node_that_fails() {
     memory.state().unreachable = None;
     assert_eq!(pass_after(&memory, 0), 0);
 }
+
+#[test]
+fn a_read_of_4_kib_moves_less_than_16() {
+    let memory = with_pieces(0);
+    let open =
+        || wait(volumes_in(&memory).open("disk", true, Tuning::of(&Limits::default()))).unwrap();
+    let (bytes, writer) = (Vec::from_iter((0..32_768_u32).flat_map(u32::to_be_bytes)), open());
+    wait(writer.write(0, &bytes, false)).unwrap();
+    close(&writer);
+    let reader = open();
+    memory.state().got_bytes = 0;
+    assert_eq!(wait(reader.read(8_704, 4_096)).unwrap().concat(), bytes[8_704..][..4_096]);
+    assert!((4_096..=16 << 10).contains(&memory.state().got_bytes));
+}

@@ -294,7 +294,8 @@ impl Model {
         let mut all: Vec<(StoredKey, Found)> = Vec::new();
         loop {
             let to = all.last().map(|(key, _)| &key.bytes()[..]);
-            let range = PageRange { from: &[], to, direction: Direction::Descending };
+            let range =
+                PageRange { from: &[], to, direction: Direction::Descending, folders: None };
             let (rows, more) = self.rig.reader.page(table, range, 2, 1 << 20, false).unwrap();
             assert!(rows.len() == 2 || !more);
             all.extend(rows.into_iter().map(|row| (row.key, row.read.found)));

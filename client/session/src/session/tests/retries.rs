@@ -156,3 +156,31 @@ fn a_read_never_returns_a_damaged_value_but_asks_another_node() {
     };
     assert!(matches!(outcome, Err(OperationError::Damaged { .. })), "{outcome:?}");
 }
+
+#[test]
+fn a_large_write_is_not_hedged_while_its_node_answers_others() {
+    let mut world = World::connected(3);
+    let (table, value) = (put(true).table().unwrap(), Bytes::from(vec![1; 100_000]));
+    let large = Write::new(table, key(), Some(value), Bytes::new(), Expiry::TableDefault, true);
+    let (_, first) = world.send(Request::new(large));
+    let other =
+        std::iter::repeat_with(|| world.send(put(false)).1).find(|it| it.link == first.link);
+    world.now = world.now.plus_us(SECOND / 2);
+    let answered_at = world.now;
+    world.answer(&other.unwrap(), written());
+    assert_eq!(world.next(), []);
+    assert_ne!(sent(world.next()).link, first.link);
+    assert_eq!(world.now, answered_at.plus_us(SECOND));
+}
+
+#[test]
+fn an_older_node_is_asked_for_the_whole_value() {
+    for version in [7, 8] {
+        let mut world = World::connected(3);
+        world.set_version(version);
+        let ClientRequest::Get(get) = get().message else { unreachable!() };
+        let (_, sent) =
+            world.send(Request::new(Box::new(quoit_protocol::GetPart { get, bytes: 0..1 })));
+        assert_eq!(matches!(sent.message, ClientRequest::Get(_)), version == 7);
+    }
+}

@@ -26,7 +26,7 @@ fn check_contexts_stay(mut client: Client, value: &str) {
 fn the_context_of_a_large_value_stays_although_small_messages_are_faster() {
     for seed in 0..3 {
         let mut client = Client::new(seed, 3);
-        client.world.set_large_bytes_per_second(100_000_000);
+        client.world.set_bytes_per_second(100_000_000);
         check_contexts_stay(client, &"x".repeat(70_000));
     }
 }

@@ -17,9 +17,9 @@ impl World {
         self.cluster.network_mut().distance_us = distance_us;
     }
 
-    /// Sets the rate at which messages arrive that have a stream of their own.
-    pub fn set_large_bytes_per_second(&mut self, rate: u64) {
-        self.cluster.network_mut().large_bytes_per_second = Some(rate);
+    /// Sets the bandwidth from each node to each other one.
+    pub fn set_bytes_per_second(&mut self, rate: u64) {
+        self.cluster.network_mut().bytes_per_second = Some(rate);
     }
 
     /// Cuts the link between two nodes.

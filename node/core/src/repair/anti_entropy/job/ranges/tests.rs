@@ -1,4 +1,3 @@
-
 use quoit_ring::{TableId, VnodeIndex};
 
 use super::*;
