@@ -82,10 +82,14 @@ impl LargeValues {
             Manifest { length: first.len() as u64, upload: None, inline: first }
         } else {
             let upload = UploadId::draw(&*self.parts.driver.runtime);
-            let mut written = 0;
-            match self.put_parts(upload, first, &mut input, &mut written).await {
+            let (mut written, mut under_way) = (0, VecDeque::new());
+            match self.put_parts(upload, first, &mut input, &mut written, &mut under_way).await {
                 Ok(length) => Manifest { length, upload: Some(upload), inline: Bytes::new() },
                 Err(error) => {
+                    // A deletion is small, and would overtake its part.
+                    while !under_way.is_empty() {
+                        let _ = self.end_part(&mut under_way).await;
+                    }
                     self.delete_parts(upload, written).await;
                     return Err(error);
                 }
@@ -132,12 +136,12 @@ impl LargeValues {
         first: Bytes,
         input: &mut (impl AsyncRead + Unpin),
         begun: &mut u32,
+        under_way: &mut VecDeque<(u32, Result<BegunWrite, WriteError>)>,
     ) -> Result<u64, LargeWriteError> {
-        let mut under_way: VecDeque<(u32, Result<BegunWrite, WriteError>)> = VecDeque::new();
         let (mut length, mut part) = (0, first);
         while !part.is_empty() {
             if under_way.len() == WINDOW {
-                self.end_part(&mut under_way).await?;
+                self.end_part(under_way).await?;
             }
             let (number, is_last) = (*begun, part.len() < PART_BYTES);
             *begun = number.checked_add(1).ok_or(LargeWriteError::TooLong)?;
@@ -151,7 +155,7 @@ impl LargeValues {
             };
         }
         while !under_way.is_empty() {
-            self.end_part(&mut under_way).await?;
+            self.end_part(under_way).await?;
         }
         Ok(length)
     }
