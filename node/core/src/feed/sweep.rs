@@ -27,8 +27,8 @@ mod walk;
 use std::collections::BTreeMap;
 
 use quoit_protocol::feed::sweep_entry;
-use quoit_ring::tracking::{Sweep, TrackingStep};
-use quoit_ring::{ClusterRecord, NodeId, Table, TableId};
+use quoit_ring::tracking::{Sweep, SweepKind, TrackingStep};
+use quoit_ring::{ClusterRecord, NodeId, ShardCount, ShardId, Table, TableId};
 
 use self::walk::{Surroundings, Walk};
 use crate::event::Effect;
@@ -42,6 +42,8 @@ use crate::turn::own_requests::{OwnAnswer, OwnMessage};
 
 /// Maximum number of sweeps that one node runs at a time. The others wait.
 const WALKS_MAX: usize = 16;
+/// Least number of virtual nodes that get a walk of their own.
+const PART_VNODES_MIN: usize = 64;
 /// How often a node checks whether it has become a sweeper while sweeps are needed, in milliseconds.
 const LOOK_MS: u64 = 500;
 /// The same while feeds have ended, and only wait for the expiry of their events.
@@ -50,7 +52,7 @@ const AGE_LOOK_MS: u64 = 60_000;
 /// The sweeps that this node runs.
 #[derive(Default)]
 pub(crate) struct Sweeps {
-    walks: BTreeMap<(TableId, Sweep), Walk>,
+    walks: BTreeMap<(TableId, Sweep), Vec<Walk>>,
     /// When [`Sweeps::look`] is to be called.
     look_at: Option<Instant>,
     /// The number of the latest request.
@@ -59,7 +61,7 @@ pub(crate) struct Sweeps {
 
 impl Sweeps {
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.walks.values().filter_map(Walk::wake_at).chain(self.look_at).min()
+        self.walks.values().flatten().filter_map(Walk::wake_at).chain(self.look_at).min()
     }
 
     /// Has the sweeps compared with the record at the end of this event.
@@ -92,17 +94,24 @@ impl Sweeps {
             if ages_at.is_some_and(|at| at <= wall) && turn.cluster.clocks.problem.is_none() {
                 steps.push((table.id, TrackingStep::Age(wall)));
             }
-            for id in tracking.sweeps().map(|sweep| (table.id, sweep)) {
-                let Some(walk) = before.remove(&id) else {
-                    waiting.push(id);
+            for sweep in tracking.sweeps() {
+                let Some(walks) = before.remove(&(table.id, sweep)) else {
+                    waiting.push((table.id, sweep, tracking.lanes.all().count()));
                     continue;
                 };
-                steps.extend(walk.result(wall).map(|step| (table.id, step)));
-                self.walks.insert(id, walk);
+                let results: Option<Vec<_>> = walks.iter().map(|walk| walk.result(wall)).collect();
+                steps.extend(
+                    results.and_then(|all| swept_together(&all)).map(|step| (table.id, step)),
+                );
+                self.walks.insert((table.id, sweep), walks);
             }
         }
-        for id in waiting.into_iter().take(WALKS_MAX.saturating_sub(self.walks.len())) {
-            self.walks.insert(id, Walk::new(id.1, turn.cluster.shard(), record.epoch, now));
+        for (table, sweep, lanes) in
+            waiting.into_iter().take(WALKS_MAX.saturating_sub(self.walks.len()))
+        {
+            let parts = parts_of(turn.cluster.shard(), sweep, lanes, record);
+            let walks = parts.map(|part| Walk::new(sweep, part, record.epoch, now));
+            self.walks.insert((table, sweep), walks.collect());
         }
         steps
     }
@@ -167,17 +176,17 @@ impl Sweeps {
         pacing: &Pacing,
         mut step: impl FnMut(&mut Walk, &mut Surroundings<'_, '_>),
     ) {
-        self.walks.retain(|(table, _), walk| {
-            if !is_concerned(walk) {
-                return true;
-            }
-            let was_done = walk.is_done();
-            let Some(mut around) = Surroundings::of(*table, turn, pacing, &mut self.number) else {
-                return false;
-            };
-            step(walk, &mut around);
-            if walk.is_done() && !was_done {
-                self.look_at = Some(turn.instant());
+        self.walks.retain(|(table, _), walks| {
+            for walk in walks.iter_mut().filter(|walk| is_concerned(walk)) {
+                let was_done = walk.is_done();
+                let Some(mut around) = Surroundings::of(*table, turn, pacing, &mut self.number)
+                else {
+                    return false;
+                };
+                step(walk, &mut around);
+                if walk.is_done() && !was_done {
+                    self.look_at = Some(turn.instant());
+                }
             }
             true
         });
@@ -186,20 +195,59 @@ impl Sweeps {
     /// The entries of the node's status with the progress of its sweeps. If a table has several, the slowest one counts.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (String, u64)> {
         let mut permilles: BTreeMap<TableId, u64> = BTreeMap::new();
-        for ((table, _), walk) in &self.walks {
+        for ((table, _), walks) in &self.walks {
             let least = permilles.entry(*table).or_insert(u64::MAX);
-            *least = walk.permille().min(*least);
+            *least =
+                (walks.iter().map(Walk::permille).sum::<u64>() / walks.len() as u64).min(*least);
         }
         permilles.into_iter().map(|(table, permille)| (sweep_entry(table), permille))
     }
 
     /// Why sweeps cannot go on, and what to do, as texts for operators.
     pub(crate) fn waits(&self, record: &ClusterRecord, now: Instant) -> Vec<String> {
-        let text = |((table, sweep), walk): (&(TableId, Sweep), &Walk)| {
-            Some(walk.long_wait(now)?.text(&record.table_by_id(*table)?.name, sweep.kind))
+        let text = |((table, sweep), walks): (&(TableId, Sweep), &Vec<Walk>)| {
+            Some(
+                walks
+                    .iter()
+                    .find_map(|walk| walk.long_wait(now))?
+                    .text(&record.table_by_id(*table)?.name, sweep.kind),
+            )
         };
         self.walks.iter().filter_map(text).collect()
     }
+}
+
+/// The parts of a shard that are walked at the same time. Neighbouring keys have one lane, so with a single walk, one publisher at a
+/// time would fill an index.
+fn parts_of(
+    shard: ShardId,
+    sweep: Sweep,
+    lanes: usize,
+    record: &ClusterRecord,
+) -> impl Iterator<Item = ShardId> {
+    let wanted = if sweep.kind == SweepKind::Indexes { lanes } else { 1 };
+    let count = ShardCount::at_most(
+        wanted.min(record.vnodes.get() as usize / PART_VNODES_MIN).max(shard.count().get()),
+    );
+    count.all().filter(move |part| shard.has_token(part.first_token()))
+}
+
+/// The end of a sweep, from the ends of all its parts.
+pub(crate) fn swept_together<'a>(
+    parts: impl IntoIterator<Item = &'a TrackingStep>,
+) -> Option<TrackingStep> {
+    let (mut whole, mut sums) = (None, BTreeMap::<TableId, u64>::new());
+    for part in parts {
+        let &TrackingStep::Swept { sweep, began, ref omitted, now } = part else { return None };
+        let (_, earliest, latest) = whole.unwrap_or((sweep, began, now));
+        whole = Some((sweep, began.min(earliest), now.max(latest)));
+        for (index, count) in omitted {
+            let sum = sums.entry(*index).or_default();
+            *sum = sum.saturating_add(*count);
+        }
+    }
+    let (sweep, began, now) = whole?;
+    Some(TrackingStep::Swept { sweep, began, omitted: sums.into_iter().collect(), now })
 }
 
 /// Whether this node runs the sweeps of a table. Unlike the choice of a key's coordinator, this one does not skip a node that is

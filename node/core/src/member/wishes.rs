@@ -3,7 +3,7 @@
 //! Most changes concern some virtual nodes, and need only the shard that has them. A **statement about the whole member** needs
 //! all its shards: that it holds nothing for others, has relabelled its keys, has swept a table, or has no unfinished decision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use quoit_ring::holds::HoldStep;
 use quoit_ring::layout::Change;
@@ -71,25 +71,11 @@ pub(crate) fn steps(shards: &[Wishes]) -> WantedSteps {
 
 /// The end of a sweep, if each shard has gone through its keys.
 fn swept_by_all(shards: &[&WantedSteps], table: TableId, sweep: Sweep) -> Option<TrackingStep> {
-    let (mut earliest, mut latest) = (Epoch(u64::MAX), None);
-    let mut sums: BTreeMap<TableId, u64> = BTreeMap::new();
-    for shard in shards {
-        let (began, omitted, now) = shard.tracking.iter().find_map(|(of, step)| match step {
-            TrackingStep::Swept { sweep: done, began, omitted, now }
-                if (*of, *done) == (table, sweep) =>
-            {
-                Some((*began, omitted, *now))
-            }
-            _ => None,
-        })?;
-        (earliest, latest) = (earliest.min(began), latest.max(Some(now)));
-        for (index, count) in omitted {
-            let sum = sums.entry(*index).or_default();
-            *sum = sum.saturating_add(*count);
-        }
-    }
-    let omitted = sums.into_iter().collect();
-    Some(TrackingStep::Swept { sweep, began: earliest, omitted, now: latest? })
+    let is_end = |(of, step): &&(TableId, TrackingStep)| {
+        *of == table && matches!(step, TrackingStep::Swept { sweep: done, .. } if *done == sweep)
+    };
+    let ends = shards.iter().map(|shard| Some(&shard.tracking.iter().find(is_end)?.1));
+    crate::feed::sweep::swept_together(ends.collect::<Option<Vec<_>>>()?)
 }
 
 /// The step for the retired tables in which no shard has found an unfinished decision under the version `epoch`.

@@ -55,7 +55,7 @@ const LOADS_MAX: u32 = 12;
 /// The node's status names the reason if a sweep has not advanced for this time, in milliseconds.
 const LONG_WAIT_MS: u64 = 3_000;
 
-/// One sweep of one table, through the keys of one shard.
+/// One sweep of one table, through the keys of one shard or of a part of it.
 pub(super) struct Walk {
     shard: ShardId,
     progress: Progress,
@@ -350,6 +350,8 @@ impl Walk {
                 self.adapt_span(&compared, is_quick, around.record);
                 let awaits_trims = matches!(kind, SweepKind::Indexes | SweepKind::Drain);
                 let width = TASKS_PER_PERCENT * usize::from(share_percent.clamp(1, 100));
+                let width = width
+                    .div_ceil(self.shard.count().get() / around.turn.cluster.shard().count().get());
                 self.step = Step::Rounds(Rounds::new(tasks, awaits_trims, width), compared);
                 self.note_advance(around);
                 self.make_rounds(around);
