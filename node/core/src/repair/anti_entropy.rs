@@ -69,6 +69,8 @@ use crate::turn::Turn;
 
 /// Maximum number of exchanges that this node runs at a time.
 const EXCHANGES_MAX: usize = 4;
+/// Maximum number of exchanges in a row that leave virtual nodes to the peer's refill.
+const SKIPS_MAX: u8 = 8;
 /// Maximum number of roots in a message. Computing this many blocks the storage writer for about a millisecond.
 pub(crate) const ROOTS_MAX: usize = 256;
 /// Maximum number of tree nodes in a message.
@@ -153,6 +155,8 @@ struct Peer {
     wanted: Option<Wanted>,
     /// Number of attempts that this peer of the same datacenter still gets before a refill turns to other datacenters.
     first_tries: u8,
+    /// Number of exchanges in a row that have left virtual nodes to the peer's refill.
+    skips: u8,
 }
 
 /// How the last exchange with a peer ended.
@@ -292,7 +296,7 @@ impl AntiEntropy {
                 Some(_) => {}
                 None if is_due && running < EXCHANGES_MAX => {
                     let wanted = peer.take_wanted(interval_ms, now);
-                    peer.exchange = Exchange::begin(id, wanted, turn);
+                    peer.exchange = Exchange::begin(id, peer.skips < SKIPS_MAX, wanted, turn);
                     if peer.exchange.is_none() {
                         (peer.next_at, peer.first_tries) = (now.plus_ms(FIRST_MS), 0);
                     }
@@ -329,6 +333,7 @@ impl AntiEntropy {
                 last: None,
                 wanted: None,
                 first_tries: 0,
+                skips: 0,
             });
         }
     }
@@ -464,6 +469,7 @@ impl AntiEntropy {
         counters.repair_keys_out += transferred.keys_out;
         counters.repair_bytes_in += transferred.bytes_in;
         counters.repair_bytes_out += transferred.bytes_out;
+        peer.skips = if exchange.has_skipped { peer.skips + 1 } else { 0 };
         let asked = exchange.wanted();
         peer.on_ended(asked, failure.is_some(), now);
         peer.exchange = None;

@@ -5,8 +5,8 @@ use quoit_ring::NodeId;
 use super::anti_entropy::ROW_BYTES_MAX;
 use crate::cluster::Cluster;
 
-/// Least and greatest size of a window, in bytes. Only a low rate limit makes it smaller.
-const BYTES: (u64, u64) = (4 << 20, 32 << 20);
+/// Least and greatest size of a window, in bytes. Only a low rate limit makes it smaller. The transport sends no more at a time.
+const BYTES: (u64, u64) = (4 << 20, 8 << 20);
 /// Least and greatest number of jobs.
 const JOBS: (usize, usize) = (4, 64);
 /// The size of rows for which each message has room, in bytes.

@@ -91,7 +91,10 @@ impl Bulk {
     /// Lets all three nodes compare themselves with the others at once. Returns what they read until all exchanges have ended.
     fn repair(&mut self, is_busy: bool) -> u64 {
         self.world.recover_all();
-        self.world.run_ms(5_000);
+        // Meanwhile the stores count the table, if it has just got files of its own. They take a step with each write.
+        let until_us = self.world.time_us() + 2_000_000;
+        self.run_until(true, |it| it.world.time_us() > until_us);
+        self.world.run_ms(3_000);
         assert_ne!(self.held_bytes(node(3)), self.held_bytes(node(1)));
         let exchanges =
             |it: &Self| (1..=3).map(|id| it.world.core(node(id)).counters().exchanges).sum::<u64>();

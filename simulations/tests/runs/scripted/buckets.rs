@@ -158,7 +158,8 @@ fn a_page_of_folders_takes_a_few_round_trips_however_many_they_are() {
         let memory = Memory::new();
         let bucket = bucket_in(&memory);
         for number in 0..folders * objects {
-            let mut upload = bucket.upload(&format!("{}/{number}", number % folders), None).unwrap();
+            let mut upload =
+                bucket.upload(&format!("{}/{number}", number % folders), None).unwrap();
             let info = ObjectInfo::new(0, Etag::of(b""), WallTime(0));
             wait(upload.publish_and_describe(info, &Condition::default())).unwrap();
         }

@@ -86,10 +86,12 @@ fn rows(rig: &Rig) -> Option<String> {
     shown_rows(rig, &row_search())
 }
 
+/// Counts the rows, and the places on due lists.
 pub(super) fn derived_entries(rig: &Rig) -> usize {
     let mut count = 0;
     rig.writer.engine.scan(&[], None, &mut |entry| {
-        count += usize::from(StoredKey::from_bytes(entry.unwrap().0).unwrap().is_derived());
+        let at = StoredKey::from_bytes(entry.unwrap().0).unwrap();
+        count += usize::from(at.is_derived() && at.garbage_key().is_none());
         true
     });
     count

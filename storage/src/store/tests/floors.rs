@@ -154,7 +154,7 @@ fn a_tombstone_goes_with_its_key_and_leaves_nothing_in_the_tables() {
         rig.apply(mutation(&key, deletion));
         let deleted = rig.set(&key);
         rig.flush();
-        assert_eq!(rig.entries(), 1);
+        assert_eq!(rig.entries(), 2, "the key, and its place on the garbage list");
         // The tombstone's bucket ends above this floor.
         rig.raise_floor(10);
         let sequence = rig.writer.log.last_sequence();
@@ -300,7 +300,7 @@ fn an_expired_out_of_line_value_is_removed_with_its_bytes() {
     let values = vec![crate::version::OutOfLineValue { dot, bytes: value.unwrap() }];
     let change = Change::Write { context: VersionVector::default(), version: long };
     rig.apply(Mutation { values, ..mutation(&key, change) });
-    assert_eq!(rig.entries(), 2);
+    assert_eq!(rig.entries(), 3, "the key, its value, and its place on the garbage list");
     rig.raise_floor(2 * BUCKET - 1);
     rig.apply(collect(&key));
     assert_eq!(rig.entries(), 2);

@@ -163,11 +163,12 @@ fn a_large_write_is_not_hedged_while_its_node_answers_others() {
     let (table, value) = (put(true).table().unwrap(), Bytes::from(vec![1; 100_000]));
     let large = Write::new(table, key(), Some(value), Bytes::new(), Expiry::TableDefault, true);
     let (_, first) = world.send(Request::new(large));
-    let other =
-        std::iter::repeat_with(|| world.send(put(false)).1).find(|it| it.link == first.link);
     world.now = world.now.plus_us(SECOND / 2);
     let answered_at = world.now;
-    world.answer(&other.unwrap(), written());
+    world.answer(
+        &Sent { request: first.request + 100, message: first.message.clone(), ..first },
+        written(),
+    );
     assert_eq!(world.next(), []);
     assert_ne!(sent(world.next()).link, first.link);
     assert_eq!(world.now, answered_at.plus_us(SECOND));

@@ -36,6 +36,12 @@ impl ExchangeContext<'_> {
         *self.last_request
     }
 
+    /// Subtracts the size of a transfer from the rate limits.
+    pub(super) fn charge(&mut self, bytes: usize, turn: &Turn<'_>) {
+        self.bucket.charge(bytes);
+        self.pacing.charge_distance(self.peer, bytes, turn);
+    }
+
     /// When the next transfer of the exchange may begin.
     pub(super) fn ready_at(&mut self, turn: &Turn<'_>) -> Instant {
         let ready = self.bucket.ready_at(self.is_busy, turn.instant());

@@ -19,7 +19,9 @@ use quoit_storage::layout::StoredKey;
 use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
 pub(super) use self::turns::is_bulk;
-use super::job::{Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_row};
+use super::job::{
+    Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_changes, bytes_of_row,
+};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
 use super::{ExchangeContext, JOURNAL_SINCE, Merged, Wanted};
@@ -57,6 +59,9 @@ pub(super) struct Exchange {
     /// Number of virtual nodes that are finished: they are equal, or left to the next exchange.
     done: usize,
     round_trip: RoundTrip,
+    /// Whether virtual nodes that the peer distrusts are left to its refill, and whether there were any.
+    may_skip: bool,
+    pub(super) has_skipped: bool,
     /// Until when no job begins, because the peer fetches the differences itself.
     stands_back_until: Instant,
     /// The length of the last such pause.
@@ -93,7 +98,12 @@ pub(super) struct Exchange {
 
 impl Exchange {
     /// Begins an exchange; `None` if the two replicas share no virtual node that is to be compared.
-    pub(super) fn begin(peer: NodeId, wanted: Option<Wanted>, turn: &mut Turn<'_>) -> Option<Self> {
+    pub(super) fn begin(
+        peer: NodeId,
+        may_skip: bool,
+        wanted: Option<Wanted>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Self> {
         // Taken before anything is read: the reports of this exchange vouch only for what the peer held at this time.
         let since = turn.time();
         let own = turn.own();
@@ -118,6 +128,8 @@ impl Exchange {
             vnodes,
             done: 0,
             round_trip: RoundTrip::default(),
+            may_skip: may_skip && wanted.is_none(),
+            has_skipped: false,
             stands_back_until: Instant::default(),
             stand_back_ms: 0,
             look_at: None,
@@ -285,6 +297,7 @@ impl Exchange {
             return self.on_temporary_refusal(requester, is_other_record, context, turn);
         }
         self.follow_record(context, turn)?;
+        self.jobs.values_mut().for_each(|(_, pending)| pending.on_progress(turn.instant()));
         match (requester, message) {
             (Requester::Roots, PeerMessage::RootsCompared(compared)) => {
                 self.round_trip.note(turn.instant().ms_since(self.roots.sent_at));
@@ -299,8 +312,10 @@ impl Exchange {
                 })
             }
             (Requester::Job(vnode), PeerMessage::ChangesListed(listed)) => {
+                let listed = listed.result?;
+                context.charge(bytes_of_changes(&listed.0), turn);
                 self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_changes_listed(listed.result?, job_context)
+                    job.on_changes_listed(listed, job_context)
                 })
             }
             (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
@@ -310,9 +325,7 @@ impl Exchange {
                     // This replica would skip the rows of such a table, and report that it has everything.
                     return self.on_temporary_refusal(requester, true, context, turn);
                 }
-                let bytes: usize = differences.rows.iter().map(bytes_of_row).sum();
-                context.bucket.charge(bytes);
-                context.pacing.charge_distance(self.peer, bytes, turn);
+                context.charge(differences.rows.iter().map(bytes_of_row).sum(), turn);
                 self.continue_job(vnode, context, turn, |job, job_context| {
                     job.on_differences(differences, job_context)
                 })
@@ -402,9 +415,7 @@ impl Exchange {
                     false => now,
                 };
                 if let PeerMessage::Push(push) = &message {
-                    let bytes = push.rows.iter().map(bytes_of_row).sum();
-                    context.bucket.charge(bytes);
-                    context.pacing.charge_distance(self.peer, bytes, turn);
+                    context.charge(push.rows.iter().map(bytes_of_row).sum(), turn);
                 }
                 if ready > now {
                     return self.hold(vnode, message, ready);

@@ -327,3 +327,8 @@ impl Job {
 pub(super) fn bytes_of_row((key, (set, values)): &RepairRow) -> usize {
     key.len() + set.len() + values.iter().map(|(.., bytes)| bytes.len()).sum::<usize>()
 }
+
+/// About how many bytes changes have in a message.
+pub(super) fn bytes_of_changes(leaves: &[LeafChanges]) -> usize {
+    leaves.iter().flat_map(|(_, changes)| changes).map(|(key, ..)| key.len() + 32).sum()
+}

@@ -19,6 +19,8 @@ pub(super) struct PendingRequest {
     pub(super) sent_at: Instant,
     /// Since when the peer has refused because the two follow different records.
     other_record_since: Option<Instant>,
+    /// Whether the peer has refused the message at least once.
+    pub(super) was_refused: bool,
 }
 
 impl PendingRequest {
@@ -45,14 +47,17 @@ impl PendingRequest {
         let bytes = bytes_of_rows(&message).max(answer_bytes);
         let deadline = Some(now.plus_ms(STEP_MS + large_row_ms(bytes)));
         let sent = Some(message);
-        let other_record_since = self.other_record_since;
-        *self = Self { deadline, held: None, sent, sent_at: now, other_record_since };
+        *self = Self { deadline, held: None, sent, sent_at: now, ..*self };
+    }
+
+    /// The peer has answered another request. On a slow link, the answer to this one may have waited behind that.
+    pub(super) fn on_progress(&mut self, now: Instant) {
+        self.deadline = self.deadline.map(|deadline| deadline.max(now.plus_ms(STEP_MS)));
     }
 
     /// Holds a message for the peer until it may be sent.
     pub(super) fn hold(&mut self, message: PeerMessage, until: Instant) {
-        let (held, other_record_since) = (Some((message, until)), self.other_record_since);
-        *self = Self { held, other_record_since, ..Self::default() };
+        *self = Self { deadline: None, held: Some((message, until)), sent: None, ..*self };
     }
 
     /// Takes the held message, with the time until which it was to be held.
@@ -73,7 +78,7 @@ impl PendingRequest {
             return false;
         }
         let held = self.sent.take().map(|message| (message, now.plus_ms(pause_ms)));
-        *self = Self { held, other_record_since, ..Self::default() };
+        *self = Self { held, other_record_since, was_refused: true, ..Self::default() };
         true
     }
 }

@@ -27,7 +27,7 @@ use quoit_storage::store::Root;
 use self::copied::Copied;
 use self::large_sets::{LARGE_SETS_MAX, LargeSets};
 pub(crate) use super::job::JobResult;
-use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_row};
+use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
 use super::{
@@ -321,10 +321,12 @@ impl Transfers {
                 .continue_job(id, turn, pacing, |job, context| {
                     job.on_nodes_compared(differ, context)
                 }),
-            PeerMessage::ChangesListed(ChangesListed { result: Ok(listed), .. }) => self
-                .continue_job(id, turn, pacing, |job, context| {
+            PeerMessage::ChangesListed(ChangesListed { result: Ok(listed), .. }) => {
+                pacing.charge_distance(id.peer, bytes_of_changes(&listed.0), turn);
+                self.continue_job(id, turn, pacing, |job, context| {
                     job.on_changes_listed(listed, context)
-                }),
+                })
+            }
             PeerMessage::Reconciled(Reconciled { result: Ok(differences), .. }) => {
                 let record = turn.cluster.consensus.current();
                 if record.is_none_or(|record| has_later_table(record, &differences.rows)) {

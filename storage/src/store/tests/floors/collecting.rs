@@ -52,15 +52,17 @@ fn keys_to_collect_are_found_in_steps_that_skip_all_other_leaves() {
     assert_eq!(list(&rig, vnode, 100), (Vec::new(), 1), "they may not go yet");
     rig.raise_floor(BUCKET);
     assert_eq!(list(&rig, vnode, 100), (expected.clone(), 1));
-    // A full step returns where the next one begins, even if there are no more keys.
-    let (keys, steps) = list(&rig, vnode, 3);
-    assert_eq!((keys, steps), (expected.clone(), 7));
     assert_eq!(list(&rig, VnodeIndex(1), 3), (Vec::new(), 1));
     assert_eq!(list(&rig, VnodeIndex(999), 3), (Vec::new(), 1));
     // Collected keys are not found again, and no longer count in the figures.
     assert_eq!(rig.reader.figures().tables[0].1.tombstones, 20);
-    for key in &expected[..18] {
-        assert!(matches!(rig.apply(collect(key)), MutationOutcome::Merged(_)));
+    let mut from = Bytes::new();
+    for keys in expected[..18].chunks(3) {
+        let found = rig.writer.collectible(vnode, &from, 3).unwrap();
+        assert!(found.keys.iter().map(|(key, _)| key).eq(keys));
+        keys.iter()
+            .for_each(|key| assert!(matches!(rig.apply(collect(key)), MutationOutcome::Merged(_))));
+        from = found.next.unwrap();
     }
     assert_eq!(list(&rig, vnode, 100).0, expected[18..]);
     assert_eq!(rig.reader.figures().tables[0].1.tombstones, 2);
@@ -78,7 +80,7 @@ fn keys_to_collect_are_found_in_steps_that_skip_all_other_leaves() {
 }
 
 #[test]
-fn a_step_through_a_large_leaf_has_a_limited_size() {
+fn a_large_leaf_is_read_only_if_its_list_lacks_a_key_and_then_in_steps() {
     let mut rig = Rig::with(1, many_options());
     for number in 0..1_300 {
         let key = leaf_key(3, number);
@@ -91,6 +93,11 @@ fn a_step_through_a_large_leaf_has_a_limited_size() {
     rig.writer.commit().unwrap();
     rig.raise_floor(BUCKET);
     let expected = vec![leaf_key(3, 0), leaf_key(3, 1_299)];
+    assert_eq!(list(&rig, VnodeIndex(0), 100), (expected.clone(), 1));
+    // As in the data of an earlier release.
+    let listed = expected[1].garbage_at(tombstone(5, 1).collectible_from().unwrap()).unwrap();
+    rig.writer.put_value(listed, Placement::NONE, None);
+    rig.writer.commit().unwrap();
     assert_eq!(list(&rig, VnodeIndex(0), 100), (expected, 3));
 }
 

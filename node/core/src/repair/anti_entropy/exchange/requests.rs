@@ -8,7 +8,7 @@ use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::PendingRequest;
-use crate::repair::anti_entropy::{ExchangeContext, STEP_MS, ask_storage_step};
+use crate::repair::anti_entropy::{ExchangeContext, JOURNAL_SINCE, STEP_MS, ask_storage_step};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -27,7 +27,7 @@ impl Exchange {
         self.pending().filter_map(PendingRequest::next_deadline).chain(self.look_at).min()
     }
 
-    fn pending(&self) -> impl Iterator<Item = &PendingRequest> {
+    pub(super) fn pending(&self) -> impl Iterator<Item = &PendingRequest> {
         self.jobs.values().map(|(_, pending)| pending).chain([&self.roots])
     }
 
@@ -117,12 +117,14 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
+        let may_decline = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let Some(pending) = self.pending_of(requester) else {
             return self.begin_work(context, turn);
         };
         if let Some(PeerMessage::Push(push)) = &pending.sent
             && !is_other_record
             && is_bulk(push)
+            && may_decline
         {
             let vnode = push.vnode;
             self.stand_back(vnode, turn);

@@ -136,7 +136,10 @@ impl Exchange {
             };
             match differ.get(&position) {
                 // The peer's refill fetches this, and brings what only the peer has.
-                Some(_) if result.is_scattered && !result.is_trusted => self.done += 1,
+                Some(_) if self.may_skip && result.is_scattered && !result.is_trusted => {
+                    self.done += 1;
+                    self.has_skipped = true;
+                }
                 Some(floor) => self.waiting.push_back((*vnode, *floor, result)),
                 None => {
                     self.done += 1;

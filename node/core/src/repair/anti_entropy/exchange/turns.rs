@@ -1,7 +1,8 @@
 //! Exchanges take turns, so that a replica gets what it lacks once, and not from each peer and in both directions.
 //!
 //! - A node runs one job for a virtual node at a time. The next peer's job finds little left.
-//! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it.
+//! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it. That refill may
+//!   be stuck at a full disk, with writes that only it has. So now and then, and when asked, an exchange skips nothing.
 //! - A node refuses a large push of what it is about to fetch, which takes fewer reads. The sender's exchange then stands back for a
 //!   while. Meanwhile it refuses no push itself, so two replicas that both lack much do not wait for each other.
 
@@ -26,9 +27,9 @@ pub(in super::super) fn is_bulk(push: &Push) -> bool {
 }
 
 impl Exchange {
-    /// The virtual nodes for which no other exchange begins a job now.
+    /// The virtual nodes for which no other exchange begins a job now. A peer whose disk hangs must not hold up the others.
     pub(in super::super) fn claims(&self) -> impl Iterator<Item = VnodeIndex> {
-        self.jobs.keys().copied()
+        self.jobs.iter().filter(|(_, (_, pending))| !pending.was_refused).map(|(vnode, _)| *vnode)
     }
 
     /// Whether the exchange compares a virtual node now or later, and does not stand back.
@@ -40,6 +41,7 @@ impl Exchange {
     ) -> bool {
         let mut chunks = self.chunks.iter().chain(&self.comparing);
         self.stands_back_until <= now
+            && !self.pending().any(|pending| pending.was_refused)
             && self.placements.front() == Some(&placement)
             && (self.jobs.contains_key(&vnode)
                 || self.waiting.iter().any(|(waiting, ..)| *waiting == vnode)

@@ -14,6 +14,8 @@ use crate::repair::anti_entropy::CHANGES_BYTES_MAX;
 
 /// By how much each further list of changes is longer.
 const GROWTH: usize = 8;
+/// Size of the first list, which waits for no rate limit.
+const FIRST_BYTES: usize = CHANGES_BYTES_MAX / (GROWTH * GROWTH);
 /// If one in this many leaves differs at a peer without a journal, all from the first to the last of them are compared.
 const DENSE_SHARE: usize = 8;
 
@@ -21,7 +23,7 @@ impl Job {
     /// All leaves that differ are known.
     pub(super) fn on_walked(&mut self, context: &JobContext<'_>) -> Step {
         if context.has_journal {
-            return self.list_changes(CHANGES_BYTES_MAX / (GROWTH * GROWTH), context);
+            return self.list_changes(FIRST_BYTES, context);
         }
         // Such a peer needs a round trip for each range. If there are many, to read the leaves between them costs less.
         if let (Some(&low), Some(&high)) = (self.leaves.first(), self.leaves.last())
@@ -77,7 +79,7 @@ impl Job {
             leaves: self.leaves.iter().copied().collect(),
             bytes_max: bytes_max as u32,
         };
-        Step::Peer { message: message.into(), is_paced: false }
+        Step::Peer { message: message.into(), is_paced: bytes_max > FIRST_BYTES }
     }
 
     /// Handles the peer's changes. Asks for earlier ones while these may explain further leaves.
