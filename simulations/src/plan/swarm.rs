@@ -66,12 +66,12 @@ fn draw_mixed(seed: u64, profile: Profile) -> Schedule {
         }
     };
     draw_operations(&mut schedule, length_ms, every_us, profile);
+    if !measured && (10..=13).contains(&(seed % 16)) {
+        enlarge_values(&mut schedule);
+    }
     // A prime, so that such runs have all the kinds of faults below.
     if profile == Profile::Swarm && nodes < 10 && seed.is_multiple_of(97) {
         crowd_vnodes(&mut schedule, length_ms);
-    }
-    if !measured && (10..=13).contains(&(seed % 16)) {
-        enlarge_values(&mut schedule);
     }
     if !calm && random.below(10) > 0 {
         draw_faults(&mut schedule, length_ms);

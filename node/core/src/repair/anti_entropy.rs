@@ -50,7 +50,7 @@ use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeInd
 use quoit_storage::layout::StoredKey;
 
 use self::context::ExchangeContext;
-use self::exchange::{Exchange, Requester, is_bulk};
+use self::exchange::{Exchange, Requester};
 use self::job::Failure;
 pub(super) use self::pending_request::large_row_ms;
 pub(crate) use self::rate_limit::TokenBucket;
@@ -60,7 +60,7 @@ use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, Tag};
 use crate::messages::operation::Routing;
 use crate::messages::parts::client_key;
-use crate::messages::peer::{PeerMessage, Push, Pushed, Reconciled};
+use crate::messages::peer::{PeerMessage, Pushed, Reconciled};
 use crate::random::Random;
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
@@ -208,19 +208,6 @@ impl AntiEntropy {
     /// Whether this node refills lost data.
     pub(crate) fn is_refilling(&self) -> bool {
         self.is_refilling
-    }
-
-    /// Whether to refuse a large push of a peer's exchange, because this node fetches the same data itself (see `exchange::turns`).
-    pub(crate) fn declines(&self, from: NodeId, push: &Push, turn: &Turn<'_>) -> bool {
-        let (vnode, placement) = (push.vnode, push.head.placement);
-        let mut exchanges = self.peers.values().flat_map(|peer| &peer.exchange);
-        is_bulk(push)
-            && exchanges.any(|it| it.will_fetch(vnode, placement, turn.instant()))
-            && turn.cluster.liveness.speaks(from, JOURNAL_SINCE)
-            && turn
-                .cluster
-                .record()
-                .is_ok_and(|it| it.is_primary(from, vnode, placement) && !it.is_joint(vnode))
     }
 
     /// Returns what was merged since the last call.

@@ -13,8 +13,8 @@ use crate::time::Instant;
 
 /// The size of a row that takes as long to merge as any shorter one, in bytes.
 const ROW_BYTES_MIN: usize = 1_024;
-/// Number of merges after a write of a client that are still sliced.
-const SLICED_AFTER_WRITE: u32 = 64;
+/// Number of slices without a write of a client after which merges stay whole.
+const SLICED_AFTER_WRITE: usize = 64;
 
 /// A request for the storage worker, with its deadline.
 type Asked = (Tag, StorageRequest, Option<Instant>);
@@ -23,7 +23,7 @@ type Asked = (Tag, StorageRequest, Option<Instant>);
 #[derive(Default)]
 pub(crate) struct Slices {
     slice_bytes: usize,
-    sliced_left: u32,
+    sliced_left: usize,
     /// What the worker has not got yet, each with its size.
     waiting: VecDeque<(Asked, usize)>,
     /// Number of waiting requests that wait for no answer any more.
@@ -55,8 +55,8 @@ impl Slices {
             StorageRequest::ApplyMany { mutations, is_synced }
                 if is_repair && self.sliced_left > 0 && !mutations.is_empty() =>
             {
-                self.sliced_left -= 1;
                 let slices = self.cut(mutations);
+                self.sliced_left = self.sliced_left.saturating_sub(slices.len());
                 self.merges.push((tag, slices.len(), StorageAnswer::AppliedMany(Vec::new())));
                 self.waiting.extend(slices.into_iter().map(|(mutations, bytes)| {
                     ((tag, StorageRequest::ApplyMany { mutations, is_synced }, until), bytes)

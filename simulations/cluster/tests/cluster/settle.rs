@@ -368,7 +368,7 @@ fn beside_a_deleted_one(configure: fn(&mut CoreConfig)) -> (World, TableId, Tabl
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
-fn garbage_hidden_by_damage_is_collected_after_the_repair() {
+fn damage_beside_garbage_does_not_keep_it_from_being_collected() {
     for configure in [repair_seldom, repair_and_scrub] {
         let (mut world, ..) = beside_a_deleted_one(configure);
         while collected(&world) == 0 {
@@ -386,12 +386,11 @@ fn garbage_hidden_by_damage_is_collected_after_the_repair() {
         let late = world.ids().into_iter().find(|id| holds(&mut world, *id)).expect("one is later");
         world.damage(late, kept, "k");
         world.run_ms(100);
-        assert!(holds(&mut world, late), "the damage hides the garbage");
+        assert!(!holds(&mut world, late), "the garbage list names the key");
         for _ in 0..20 {
             world.run_ms(1_000);
             assert_eq!(world.read(late, kept, "k"), ["v"]);
         }
-        assert!(!holds(&mut world, late));
         world.end();
     }
 }

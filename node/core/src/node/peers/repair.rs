@@ -102,10 +102,7 @@ impl NodeCore {
         if message.is_for_refill() {
             self.shard.pacing.share.on_refill(now.instant);
         }
-        let is_declined = match &message {
-            ExchangeRequest::Push(push) => self.shard.anti_entropy.declines(from, push, &turn),
-            _ => false,
-        };
+        let is_declined = self.shard.anti_entropy.declines(from, &message, &turn);
         let gives_up_first = match (&message, &mut self.shard.anti_entropy.removal) {
             (ExchangeRequest::Roots(roots), Some(own)) => {
                 own.on_announced(from, &roots.giving_up, &turn)

@@ -18,7 +18,6 @@ use quoit_storage::layout::StoredKey;
 
 use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
-pub(super) use self::turns::is_bulk;
 use super::job::{
     Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_changes, bytes_of_row,
 };
@@ -253,7 +252,10 @@ impl Exchange {
             return Ok(());
         }
         let mut job = Job::new(vnode, placement, floor, result);
-        let step = job.begin(record);
+        let step = match self.stand_back_ms {
+            0 => job.begin(record),
+            _ => job.knock(self.head(Requester::Job(vnode), turn)),
+        };
         self.jobs.insert(vnode, (job, PendingRequest::default()));
         self.execute(vnode, step, context, turn);
         Ok(())

@@ -23,13 +23,13 @@ use quoit_storage::trees::depth_of_leaves;
 use self::ranges::{Merging, Surveyed};
 use super::NODES_MAX;
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
-use crate::messages::peer::{CompareNodes, PeerMessage, Refusal, RepairHead};
+use crate::messages::peer::{CompareNodes, PeerMessage, Push, Refusal, RepairHead};
 use crate::repair::messages::RepairRow;
 
 /// Number of tree levels between two comparisons on the way down to the leaves.
 const STRIDE: u8 = 6;
 /// Number of keys in the first survey of a job. It may only show that the peer had better fetch the differences itself.
-const FIRST_ITEMS: usize = 128;
+pub(super) const FIRST_ITEMS: usize = 128;
 
 /// What this replica is in the virtual node of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,6 +80,8 @@ pub(super) struct Job {
     /// Whether promises have kept this replica from merging keys of `register` tables.
     pub(super) is_blocked: bool,
     pub(super) transferred: Transferred,
+    /// Number of keys in which the peer was ahead.
+    pub(super) gained: usize,
 }
 
 /// Amounts of data that were sent and received.
@@ -108,6 +110,8 @@ impl Transferred {
 
 /// The answer that a job waits for.
 enum State {
+    /// The peer says whether it takes pushes again.
+    Knocking,
     /// The storage worker reads this replica's hashes of these tree nodes, at this depth.
     Hashing(u8, Vec<u32>),
     /// The peer compares hashes at this depth with its own.
@@ -229,6 +233,7 @@ impl Job {
             unknown: Vec::new(),
             is_blocked: false,
             transferred: Transferred::default(),
+            gained: 0,
         }
     }
 
@@ -241,6 +246,13 @@ impl Job {
     pub(super) fn begin(&mut self, record: &ClusterRecord) -> Step {
         let depth = depth_of_leaves(record.vnodes).min(STRIDE);
         self.hash(depth, (0..1 << depth).collect())
+    }
+
+    /// A step before the first one: a push without rows, which the peer refuses as it would a large one.
+    pub(super) fn knock(&mut self, head: RepairHead) -> Step {
+        self.state = State::Knocking;
+        let message = Push { head, vnode: self.vnode, authority: None, rows: Vec::new() };
+        Step::Peer { message: message.into(), is_paced: false }
     }
 
     fn hash(&mut self, depth: u8, indices: Vec<u32>) -> Step {

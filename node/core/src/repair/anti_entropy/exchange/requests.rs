@@ -3,7 +3,8 @@
 
 use quoit_ring::{Placement, VnodeIndex};
 
-use super::{Exchange, Requester, is_bulk};
+use super::turns::may_be_declined;
+use super::{Exchange, Requester};
 use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
@@ -121,12 +122,11 @@ impl Exchange {
         let Some(pending) = self.pending_of(requester) else {
             return self.begin_work(context, turn);
         };
-        if let Some(PeerMessage::Push(push)) = &pending.sent
+        if let Requester::Job(vnode) = requester
             && !is_other_record
-            && is_bulk(push)
+            && pending.sent.as_ref().is_some_and(may_be_declined)
             && may_decline
         {
-            let vnode = push.vnode;
             self.stand_back(vnode, turn);
             return self.begin_work(context, turn);
         }

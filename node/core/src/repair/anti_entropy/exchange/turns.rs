@@ -3,27 +3,64 @@
 //! - A node runs one job for a virtual node at a time. The next peer's job finds little left.
 //! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it. That refill may
 //!   be stuck at a full disk, with writes that only it has. So now and then, and when asked, an exchange skips nothing.
-//! - A node refuses a large push of what it is about to fetch, which takes fewer reads. The sender's exchange then stands back for a
-//!   while. Meanwhile it refuses no push itself, so two replicas that both lack much do not wait for each other.
+//! - A node refuses a large push of what it is about to fetch, which takes fewer reads, and a long comparison of what it is fetching.
+//!   The sender's exchange then stands back for a
+//!   while, and asks before each further job.
+//!   Meanwhile it refuses no push itself, so two replicas that both lack much do not wait for each other.
 
-use quoit_ring::{Placement, VnodeIndex};
+use quoit_ring::{NodeId, Placement, VnodeIndex};
 
 use super::Exchange;
-use crate::messages::peer::Push;
-use crate::repair::anti_entropy::ExchangeContext;
-use crate::repair::anti_entropy::job::bytes_of_row;
+use crate::messages::peer::{PeerMessage, Push};
+use crate::repair::anti_entropy::job::{FIRST_ITEMS, bytes_of_row};
+use crate::repair::anti_entropy::serve::ExchangeRequest;
+use crate::repair::anti_entropy::{AntiEntropy, ExchangeContext, JOURNAL_SINCE};
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// A push is large from this number of rows on, or from this number of bytes.
+/// A push is large from this number of rows on, or from this number of bytes. One without rows asks whether a large one is welcome.
 const BULK: (usize, usize) = (32, 256 << 10);
 /// How long an exchange stands back for the first time, and at most, in milliseconds. The time doubles.
-const STAND_BACK_MS: (u64, u64) = (500, 16_000);
+const STAND_BACK_MS: (u64, u64) = (500, 4_000);
 /// How often an exchange looks whether another one's job has ended, in milliseconds.
 const LOOK_MS: u64 = 50;
 
-pub(in super::super) fn is_bulk(push: &Push) -> bool {
-    push.rows.len() >= BULK.0 || push.rows.iter().map(bytes_of_row).sum::<usize>() >= BULK.1
+fn is_bulk(push: &Push) -> bool {
+    !(1..BULK.0).contains(&push.rows.len())
+        || push.rows.iter().map(bytes_of_row).sum::<usize>() >= BULK.1
+}
+
+/// Whether a refusal of this message may mean that the peer fetches the differences itself.
+pub(super) fn may_be_declined(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Push(push) if is_bulk(push))
+        || matches!(message, PeerMessage::Reconcile(it) if it.items.len() > FIRST_ITEMS)
+}
+
+impl AntiEntropy {
+    /// Whether to refuse a step of a peer's exchange. Moves and older nodes would only repeat it.
+    pub(crate) fn declines(
+        &self,
+        from: NodeId,
+        request: &ExchangeRequest,
+        turn: &Turn<'_>,
+    ) -> bool {
+        let (vnode, gained_min) = match request {
+            ExchangeRequest::Push(push) if is_bulk(push) => (push.vnode, 0),
+            ExchangeRequest::Reconcile(it) if it.items.len() > FIRST_ITEMS => (it.vnode, BULK.0),
+            _ => return false,
+        };
+        let placement = request.head().placement;
+        let fetches = |exchange: &Exchange| {
+            exchange.will_fetch(vnode, placement, turn.instant())
+                && exchange.jobs.get(&vnode).map_or(0, |(job, _)| job.gained) >= gained_min
+        };
+        self.peers.values().flat_map(|peer| &peer.exchange).any(fetches)
+            && turn.cluster.liveness.speaks(from, JOURNAL_SINCE)
+            && turn
+                .cluster
+                .record()
+                .is_ok_and(|it| it.is_primary(from, vnode, placement) && !it.is_joint(vnode))
+    }
 }
 
 impl Exchange {
@@ -33,12 +70,7 @@ impl Exchange {
     }
 
     /// Whether the exchange compares a virtual node now or later, and does not stand back.
-    pub(in super::super) fn will_fetch(
-        &self,
-        vnode: VnodeIndex,
-        placement: Placement,
-        now: Instant,
-    ) -> bool {
+    fn will_fetch(&self, vnode: VnodeIndex, placement: Placement, now: Instant) -> bool {
         let mut chunks = self.chunks.iter().chain(&self.comparing);
         self.stands_back_until <= now
             && !self.pending().any(|pending| pending.was_refused)
@@ -61,7 +93,7 @@ impl Exchange {
         next
     }
 
-    /// The peer has refused a large push. The job begins anew after a pause.
+    /// The peer has refused a large request. The job begins anew after a pause.
     pub(super) fn stand_back(&mut self, vnode: VnodeIndex, turn: &Turn<'_>) {
         let Some((job, _)) = self.jobs.remove(&vnode) else { return };
         self.transferred = self.transferred.plus(job.transferred);

@@ -274,6 +274,7 @@ impl Job {
         context: &JobContext<'_>,
     ) -> Result<Step, Failure> {
         let Merging { merged, mut to_push } = merging;
+        let differing = merged.len() + to_push.len();
         for ((key, theirs, was_here), outcome) in merged.into_iter().zip(outcomes) {
             match outcome {
                 MutationOutcome::Merged(set) => {
@@ -305,6 +306,7 @@ impl Job {
                 other => self.result.is_gathered &= is_merged(other),
             }
         }
+        self.gained += differing - to_push.len();
         Ok(self.gather(to_push, context))
     }
 
@@ -358,6 +360,9 @@ impl Job {
         merged: &[bool],
         context: &JobContext<'_>,
     ) -> Result<Step, Failure> {
+        if let State::Knocking = self.state {
+            return Ok(self.begin(context.record));
+        }
         self.result.is_scattered &= merged.iter().all(|is_merged| *is_merged);
         let state = std::mem::replace(&mut self.state, State::Surveying);
         let State::Pushing { mut left, sent } = state else {
