@@ -98,6 +98,9 @@ impl Rig {
         let mut held = BTreeMap::new();
         self.writer.engine.scan(&[], None, &mut |entry| {
             let (key, sealed) = entry.unwrap();
+            if StoredKey::from_bytes(key.clone()).unwrap().is_derived() {
+                return true;
+            }
             let stored = crate::stored::Stored::open(&key, &sealed).unwrap();
             let key = StoredKey::from_bytes(key).unwrap();
             held.insert(key, codec::decode(&stored.set).unwrap());

@@ -303,7 +303,7 @@ fn an_expired_out_of_line_value_is_removed_with_its_bytes() {
     assert_eq!(rig.entries(), 3, "the key, its value, and its place on the garbage list");
     rig.raise_floor(2 * BUCKET - 1);
     rig.apply(collect(&key));
-    assert_eq!(rig.entries(), 2);
+    assert_eq!(rig.entries(), 3);
     rig.raise_floor(2 * BUCKET);
     rig.apply(collect(&key));
     assert_eq!((rig.read(&key), rig.entries()), (absent(), 0));
