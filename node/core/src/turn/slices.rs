@@ -1,5 +1,5 @@
 //! The rows of a repair come in large messages, and a write of a client must not wait until all are merged. So while clients write, the
-//! storage worker gets the rows in slices, each after the one before. Whoever asked gets one answer, after the last slice.
+//! storage worker gets the rows in slices, each after the one before. The merge has one answer, after the last slice.
 //!
 //! Only requests about single keys and the like overtake slices. To them the rows are a late message. Whatever changes the trust in data,
 //! or deletes it, comes after all rows that were asked for before, and so does a comparison of roots.
@@ -92,7 +92,7 @@ impl Slices {
         slices
     }
 
-    /// The next request that the worker gets now.
+    /// Takes the first waiting request, if the worker has room for it.
     pub(super) fn next(&mut self) -> Option<Asked> {
         let sent_bytes: usize = self.sent.iter().map(|(_, bytes)| bytes).sum();
         if self.flushed == 0 && !self.sent.is_empty() && sent_bytes >= self.slice_bytes {
@@ -104,7 +104,7 @@ impl Slices {
         Some(asked)
     }
 
-    /// Returns the answer for whoever asked, unless further slices are unanswered. If a slice fails, the whole merge does.
+    /// Returns the answer to the whole request, unless further slices are unanswered. If a slice fails, the whole merge does.
     pub(super) fn on_answered(&mut self, tag: Tag, answer: StorageAnswer) -> Option<StorageAnswer> {
         let Some(at) = self.sent.iter().position(|(sent, _)| *sent == tag) else {
             return Some(answer);

@@ -2,7 +2,8 @@
 //!
 //! - A node runs one job for a virtual node at a time. The next peer's job finds little left.
 //! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it. That refill may
-//!   be stuck at a full disk, with writes that only it has. So now and then, and when asked, an exchange skips nothing.
+//!   be stuck at a full disk, with writes that only it has. So an exchange skips nothing if it was requested, or if
+//!   `SKIPS_MAX` exchanges in a row have skipped.
 //! - A node refuses a large push of what it is about to fetch, which takes fewer reads, and a long comparison of what it is fetching.
 //!   The sender's exchange then stands back for a
 //!   while, and asks before each further job.
@@ -64,12 +65,13 @@ impl AntiEntropy {
 }
 
 impl Exchange {
-    /// The virtual nodes for which no other exchange begins a job now. A peer whose disk hangs must not hold up the others.
+    /// The virtual nodes of the running jobs; other exchanges wait for them. Jobs whose request was refused are left out, because a peer
+    /// whose disk hangs refuses without end.
     pub(in super::super) fn claims(&self) -> impl Iterator<Item = VnodeIndex> {
         self.jobs.iter().filter(|(_, (_, pending))| !pending.was_refused).map(|(vnode, _)| *vnode)
     }
 
-    /// Whether the exchange compares a virtual node now or later, and does not stand back.
+    /// Whether the exchange has not finished a virtual node yet, and is neither paused nor refused by its peer.
     fn will_fetch(&self, vnode: VnodeIndex, placement: Placement, now: Instant) -> bool {
         let mut chunks = self.chunks.iter().chain(&self.comparing);
         self.stands_back_until <= now
