@@ -147,6 +147,22 @@ fn miss_import(text: &str) {
 }
 
 #[test]
+fn missed_overwrites_are_repaired_without_hints() {
+    let up = cluster().env("QUOIT_REPAIR_HINT_MIB", "0").start();
+    let old = unicode_data(100);
+    let new = old.replace('\n', "new\n");
+    up.run(&["tables", "create", "unicode", "--r", "one"]);
+    import(&up, &old, &["--w", "all"]);
+    up.kill("n2");
+    import(&up, &new, &[]);
+    let victim = up.serve("n2");
+    wait_for_status(&up, "two exchanges are made", |it| {
+        it["counters"]["exchanges"].as_u64() >= Some(2)
+    });
+    assert_is_whole(&up, victim, &new);
+}
+
+#[test]
 fn hints_are_delivered_although_both_nodes_are_killed() {
     deliver_hints(&unicode_data(SOME_LINES));
 }

@@ -43,6 +43,8 @@ pub const ALPN_PEER: &[u8] = b"quoit-peer";
 /// Minimum rate at which a large message must reach a peer, in bytes per second. Time limits for large messages follow
 /// from it.
 pub const LINK_BYTES_PER_SECOND_MIN: u64 = 128 << 10;
+/// Maximum number of bytes that wait for one peer in a traffic class. Further messages are dropped.
+pub const QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// The common part of all requests to a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -397,13 +399,17 @@ quoit_protocol::messages! {
         Recalled(Box<Recalled>) = 197,
         AskFences(AskFences) = 198,
         FenceReport(Box<FenceReport>) = 199,
-        ListChanges(ListChanges) = 201,
-        ChangesListed(ChangesListed) = 202,
+        ListChanges(ListChanges) = 202,
+        ChangesListed(ChangesListed) = 203,
     }
 }
 
 /// The frame kind of gossip messages. Their body is opaque bytes of the gossip library, and they never reach the core.
 pub const KIND_GOSSIP: u8 = 200;
+/// The kind of the empty frame that the dialling node sends first on the foreground stream. QUIC announces a
+/// stream to the other side only with its first byte, and the other side may have to send before this node
+/// has a request.
+pub const KIND_OPEN: u8 = 201;
 
 /// The traffic class of a message. Each class has its own stream in a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -331,7 +331,13 @@ fn every_message_is_decoded_to_itself() {
             .collect(),
         "each kind has a sample here"
     );
-    assert!(!kinds.contains(&KIND_GOSSIP));
+}
+
+#[test]
+fn no_message_has_a_kind_that_the_transport_takes_for_its_own() {
+    for kind in [KIND_GOSSIP, KIND_OPEN] {
+        assert!(!PeerMessage::KINDS.contains(&kind), "{kind}");
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use futures_util::stream::FuturesUnordered;
 use quinn::{Connection, ConnectionError, SendStream};
 use quoit_certificates::authority::any_node_name;
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
-use quoit_core::peer::{PeerHello, PeerMessage};
+use quoit_core::peer::{KIND_OPEN, PeerHello, PeerMessage};
 use quoit_protocol::frame::{FRAME_SERIES_SINCE, put_frame};
 use quoit_ring::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
@@ -26,7 +26,7 @@ use super::connection::{BACKGROUND_PRIORITY, FOREGROUND_PRIORITY, Tasks, framed}
 use super::inbox::Inbound;
 use super::limits::{HANDSHAKE_TIMEOUT, LINGER_TIMEOUT};
 use super::link::Link;
-use super::origin::{KIND_OPEN, Origin};
+use super::origin::Origin;
 use super::reading::FrameReader;
 use super::revalidation::revalidate_new;
 use super::shared::Shared;

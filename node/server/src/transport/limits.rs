@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use quinn::VarInt;
-use quoit_core::peer::LINK_BYTES_PER_SECOND_MIN;
+use quoit_core::peer::{LINK_BYTES_PER_SECOND_MIN, QUEUED_BYTES_MAX};
 use quoit_protocol::frame::{BODY_BYTES_MAX, HEADER_BYTES};
 
 /// Approximate memory that a queued message uses beside its bytes.
@@ -151,7 +151,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             accept: AcceptLimits::default(),
-            queued_bytes_max: 64 << 20,
+            queued_bytes_max: QUEUED_BYTES_MAX,
             queued_bytes_total_max: 1 << 30,
             inbound_bytes_max: 64 << 20,
             large_bytes_max: 256 << 20,

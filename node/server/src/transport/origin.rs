@@ -3,18 +3,13 @@
 use std::net::SocketAddr;
 
 use quoit_core::event::ConnectionId;
-use quoit_core::peer::{KIND_GOSSIP, PeerMessage};
+use quoit_core::peer::{KIND_GOSSIP, KIND_OPEN, PeerMessage};
 use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::Frame;
 use quoit_ring::NodeId;
 
 use super::closing::Fault;
 use super::inbox::Inbound;
-
-/// The kind of the empty frame that the dialling node sends first on the foreground stream. QUIC announces a
-/// stream to the other side only with its first byte, and the other side may have to send before this node
-/// has a request.
-pub(super) const KIND_OPEN: u8 = 201;
 
 /// The sender of the frames on a connection.
 #[derive(Debug, Clone, Copy)]
