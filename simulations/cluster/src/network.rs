@@ -10,7 +10,7 @@
 use bytes::BytesMut;
 use quoit_core::Event as CoreEvent;
 use quoit_core::handshake::{self, NamedMember};
-use quoit_core::peer::{Class, PeerMessage};
+use quoit_core::peer::{Class, PeerMessage, QUEUED_BYTES_MAX};
 use quoit_core::random::Random;
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
 use quoit_ring::ClusterRecord;
@@ -226,6 +226,10 @@ impl SimulatedCluster {
         let is_large = frame.len() > SHARED_STREAM_BODY_BYTES_MAX;
         let rate = self.network.layout.bytes_per_second.unwrap_or(u64::MAX);
         let sent_us = &mut self.network.route(from, to).busy_until_us[usize::from(is_large)];
+        if sent_us.saturating_sub(self.time_us) > QUEUED_BYTES_MAX as u64 * 1_000_000 / rate {
+            // The queue is full, and the real transport drops the message too.
+            return;
+        }
         *sent_us = self.time_us.max(*sent_us) + frame.len() as u64 * 1_000_000 / rate;
         let mut at_us = *sent_us + self.delay_us(from, to);
         let dial = self.network.dial(way);
