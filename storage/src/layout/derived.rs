@@ -3,10 +3,11 @@
 //! ```text
 //! a row of a local index: u64 token    | u32 2^32 - 2 | u16 0 | u32 table | u32 index | the row's bytes
 //! a place on a due list:  u64 2^64 - 1 | u32 2^32 - 2 | u16 1 | u32 table | u64 due time | stored key
-//! a place on a garbage list: a row of index 0 with the first token of the key's leaf, and the bytes u64 time | stored key
+//! on a garbage list:      u64 token    | u32 2^32 - 2 | u16 0 | u32 table | u32 0     | u64 time | stored key
 //! ```
 //! A row has the token of its item, so both are in one virtual node. It has no room for the partition key: the entry's value
-//! names the item. The due lists follow all keys, and precede the data for other nodes.
+//! names the item. The due lists follow all keys, and precede the data for other nodes. A garbage list has the form of a local index with
+//! the number 0. Its token is the first one of the key's leaf.
 
 use std::ops::Range;
 

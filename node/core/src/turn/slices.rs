@@ -1,8 +1,8 @@
 //! The rows of a repair come in large messages, and a write of a client must not wait until all are merged. So while clients write, the
 //! storage worker gets the rows in slices, each after the one before. The merge has one answer, after the last slice.
 //!
-//! Only requests about single keys and the like overtake slices. To them the rows are a late message. Whatever changes the trust in data,
-//! or deletes it, comes after all rows that were asked for before, and so does a comparison of roots.
+//! Only requests about single keys and the like overtake slices. That is safe, because the rows might as well have arrived later.
+//! A request that changes the trust in data, deletes data or compares roots waits for all rows that were asked for before it.
 
 use std::collections::VecDeque;
 

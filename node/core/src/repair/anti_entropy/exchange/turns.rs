@@ -4,15 +4,14 @@
 //! - A trusted replica begins no job for what the peer distrusts (`roots`). The peer's refill fetches it. That refill may
 //!   be stuck at a full disk, with writes that only it has. So an exchange skips nothing if it was requested, or if
 //!   `SKIPS_MAX` exchanges in a row have skipped.
-//! - A node refuses a large push of what it is about to fetch, which takes fewer reads, and a long comparison of what it is fetching.
-//!   The sender's exchange then stands back for a
-//!   while, and asks before each further job.
-//!   Meanwhile it refuses no push itself, so two replicas that both lack much do not wait for each other.
+//! - To fetch takes fewer reads than to be pushed to. So a node refuses a large push of what it is about to fetch, and a long
+//!   comparison of what it is fetching. The sender's exchange then pauses ("stands back"), and asks before each further job.
+//!   During the pause the sender refuses nothing itself, so two replicas that both lack much do not wait for each other.
 
 use quoit_ring::{NodeId, Placement, VnodeIndex};
 
 use super::Exchange;
-use crate::messages::peer::{PeerMessage, Push};
+use crate::messages::peer::{PeerMessage, Push, Reconcile};
 use crate::repair::anti_entropy::job::{FIRST_ITEMS, bytes_of_row};
 use crate::repair::anti_entropy::serve::ExchangeRequest;
 use crate::repair::anti_entropy::{AntiEntropy, ExchangeContext, JOURNAL_SINCE};
@@ -31,10 +30,14 @@ fn is_bulk(push: &Push) -> bool {
         || push.rows.iter().map(bytes_of_row).sum::<usize>() >= BULK.1
 }
 
+fn is_long(comparison: &Reconcile) -> bool {
+    comparison.items.len() > FIRST_ITEMS
+}
+
 /// Whether a refusal of this message may mean that the peer fetches the differences itself.
 pub(super) fn may_be_declined(message: &PeerMessage) -> bool {
     matches!(message, PeerMessage::Push(push) if is_bulk(push))
-        || matches!(message, PeerMessage::Reconcile(it) if it.items.len() > FIRST_ITEMS)
+        || matches!(message, PeerMessage::Reconcile(it) if is_long(it))
 }
 
 impl AntiEntropy {
@@ -47,7 +50,7 @@ impl AntiEntropy {
     ) -> bool {
         let (vnode, gained_min) = match request {
             ExchangeRequest::Push(push) if is_bulk(push) => (push.vnode, 0),
-            ExchangeRequest::Reconcile(it) if it.items.len() > FIRST_ITEMS => (it.vnode, BULK.0),
+            ExchangeRequest::Reconcile(it) if is_long(it) => (it.vnode, BULK.0),
             _ => return false,
         };
         let placement = request.head().placement;
