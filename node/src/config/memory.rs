@@ -18,6 +18,8 @@ const TABLES_IN_MEMORY: u64 = 5;
 const CROWDED_MEMTABLE_BYTES: u64 = 32 << 20;
 /// Size of the row cache if `memory_mib` is not set.
 const ROW_CACHE_BYTES: u64 = 128 << 20;
+/// Greatest default size of the row cache. The block cache gets the rest of its share: the filters of a large store need gigabytes.
+pub(super) const ROW_CACHE_BYTES_MAX: u64 = 4 << 30;
 /// The head cache gets the size of the default row cache divided by this number. Both caches then hold about the same
 /// number of keys if the values have 100 bytes.
 const HEADS_DIVISOR: u64 = 4;

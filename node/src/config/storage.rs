@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use quoit_storage::store::Durability;
 
 use super::document::Section;
-use super::memory::MemoryBounds;
+use super::memory::{MemoryBounds, ROW_CACHE_BYTES_MAX};
 use super::resources::Resources;
 
 /// `[storage]`
@@ -74,6 +74,7 @@ pub(super) fn read(
     resources: Resources,
 ) -> StorageSettings {
     let mib = |bytes: u64| bytes >> 20;
+    let is_block_cache_set = section.has("block_cache_mib");
     let block_cache_bytes =
         section.number("block_cache_mib", 1..=1_048_576, mib(memory.block_cache)) << 20;
     let is_head_cache_set = section.has("head_cache_mib");
@@ -96,6 +97,10 @@ pub(super) fn read(
         (false, true) => (memory.row_cache_beside(memtable_bytes, caches), head_cache_bytes),
         (false, false) => memory.rows_and_heads_beside(memtable_bytes, block_cache_bytes),
     };
+    let for_filters = match is_row_cache_set || is_block_cache_set {
+        true => 0,
+        false => row_cache_bytes.saturating_sub(ROW_CACHE_BYTES_MAX),
+    };
     let snapshot_directory = section.path("snapshot_directory", directory);
     let words = [("group", Durability::Group), ("periodic", Durability::Periodic)];
     StorageSettings {
@@ -107,8 +112,8 @@ pub(super) fn read(
             if resources.has_cpu_quota { 0 } else { 1_000 },
         ),
         memtable_bytes,
-        block_cache_bytes,
-        row_cache_bytes,
+        block_cache_bytes: block_cache_bytes + for_filters,
+        row_cache_bytes: row_cache_bytes - for_filters,
         head_cache_bytes,
         segment_bytes: section.number("segment_mib", 1..=1_024, 64) << 20,
         snapshot_directory,

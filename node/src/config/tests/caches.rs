@@ -33,6 +33,13 @@ fn heads_get_a_quarter_of_the_rest_unless_one_of_the_two_caches_is_set() {
 }
 
 #[test]
+fn a_large_node_has_room_for_the_filters_of_three_billion_keys() {
+    let storage = with(&[(MEMORY.0, "32768")]).unwrap().storage;
+    assert!(storage.block_cache_bytes / 2 > 3_000_000_000 * 10 / 8);
+    assert_eq!(storage.row_cache_bytes, 4 << 30);
+}
+
+#[test]
 fn a_row_cache_that_is_too_large_is_named() {
     let problems = with(&[MEMORY, (ROW_CACHE, "1000")]).expect_err("must be refused");
     let told: Vec<String> = problems.iter().map(Problem::to_string).collect();

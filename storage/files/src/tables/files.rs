@@ -1,6 +1,6 @@
 //! The open files of one file list, and the search for keys in them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use lsm_tree::{InternalValue, Table};
@@ -48,6 +48,8 @@ pub(super) struct TableFile {
     pub(super) keys: Option<Arc<KeyFilter>>,
     /// `None` if there is no room for the index. Empty until [`TableFile::pin`].
     pinned: Option<Arc<OnceLock<Option<PinnedIndex>>>>,
+    /// Whether there is room for more than the filter.
+    pins_blocks: bool,
 }
 
 impl Files {
@@ -78,7 +80,14 @@ impl Files {
         pinned_bytes_max: u64,
     ) -> Self {
         let mut unplaced: BTreeMap<_, _> = files.map(|file| (file.table.id(), file)).collect();
+        let listed: BTreeSet<u64> =
+            list.families().values().flat_map(Family::pieces).map(|it| it.file.number).collect();
         let (mut placed, mut pinned_bytes) = (BTreeMap::new(), 0);
+        let mut with_blocks_bytes: u64 = unplaced
+            .values()
+            .filter(|it| listed.contains(&it.table.id()))
+            .map(TableFile::filter_bytes)
+            .sum();
         assert!(blobs.keys().eq(list.blobs().keys()), "each listed blob file is held");
         let disk_bytes = list.blobs().values().map(|blob| blob.bytes).sum();
         let (mut size, mut blob_share_count) = (EngineSize { disk_bytes, keys_estimate: 0 }, 0);
@@ -88,7 +97,12 @@ impl Files {
         from_top.sort_by_key(|(depth, _)| *depth);
         for piece in from_top.into_iter().flat_map(|(_, run)| &run.pieces) {
             let Some(mut file) = unplaced.remove(&piece.file.number) else { continue };
-            pinned_bytes += PinnedIndex::bytes_of(&file.table);
+            pinned_bytes += file.filter_bytes();
+            with_blocks_bytes += PinnedIndex::blocks_bytes(&file.table);
+            let pins_blocks = with_blocks_bytes <= pinned_bytes_max;
+            if pins_blocks != file.pins_blocks {
+                (file.pinned, file.pins_blocks) = (None, pins_blocks);
+            }
             file.pinned =
                 (pinned_bytes <= pinned_bytes_max).then(|| file.pinned.unwrap_or_default());
             size.disk_bytes += piece.file.bytes;
@@ -232,13 +246,17 @@ fn parts_of<'a>(
 impl TableFile {
     /// A file of which nothing is in memory.
     pub(super) fn of(table: Table) -> Self {
-        Self { table, keys: None, pinned: None }
+        Self { table, keys: None, pinned: None, pins_blocks: false }
+    }
+
+    fn filter_bytes(&self) -> u64 {
+        self.table.filter_size().into()
     }
 
     /// Loads the index of the file, if there is room for it. Takes some milliseconds.
     pub(super) fn pin(&self) {
         if let Some(pinned) = &self.pinned {
-            pinned.get_or_init(|| PinnedIndex::load(&self.table));
+            pinned.get_or_init(|| PinnedIndex::load(&self.table, self.pins_blocks));
         }
     }
 }

@@ -5,7 +5,7 @@
 //! them when it opens a file, so that one damaged byte would cost all tables.
 //!
 //! A file without a pinned index is read through lsm-tree: if its index or filter is damaged, if it was not loaded yet, or
-//! if the memory is used up.
+//! if the memory is used up. Filters get the memory first: a get asks the filter of each run, but the index of only one.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -44,7 +44,8 @@ pub(super) enum Reach {
 /// The filter and the index of one file.
 pub(super) struct PinnedIndex {
     filters: Parts<FilterBlock>,
-    blocks: Parts<BlockHandle>,
+    /// `None` if the memory is only enough for the filter.
+    blocks: Option<Parts<BlockHandle>>,
 }
 
 /// The parts of a file that have ascending ranges of keys.
@@ -65,14 +66,13 @@ pub(super) struct BlockReader {
 }
 
 impl PinnedIndex {
-    /// The memory that the index of a file takes, approximately.
-    pub(super) fn bytes_of(table: &Table) -> u64 {
-        let per_block = (size_of::<u64>() + size_of::<BlockHandle>()) as u64;
-        u64::from(table.filter_size()) + table.metadata.data_block_count * per_block
+    /// The memory that the list of a file's blocks takes.
+    pub(super) fn blocks_bytes(table: &Table) -> u64 {
+        table.metadata.data_block_count * (size_of::<u64>() + size_of::<BlockHandle>()) as u64
     }
 
-    /// Reads the filter and the index of a file; `None` if a part of them cannot be read.
-    pub(super) fn load(table: &Table) -> Option<Self> {
+    /// Reads the filter of a file, and perhaps the list of its blocks; `None` if a part of them cannot be read.
+    pub(super) fn load(table: &Table, with_blocks: bool) -> Option<Self> {
         let file = File::open(&*table.path).ok()?;
         let list = |handle| {
             let compression = table.metadata.index_block_compression;
@@ -85,13 +85,16 @@ impl PinnedIndex {
             let block = read_block(&file, part.handle(), BlockType::Filter, CompressionType::None);
             filters.push((end_of(&part), FilterBlock::new(block.ok()?)));
         }
+        if !with_blocks {
+            return Some(Self { filters: Parts::new(filters), blocks: None });
+        }
         let mut blocks = Vec::new();
         // Without parts, the list would name the data blocks themselves.
         table.regions.index?;
         for part in list(table.regions.tli)? {
             blocks.extend(list(part.handle())?.iter().map(|it| (end_of(it), it.handle())));
         }
-        Some(Self { filters: Parts::new(filters), blocks: Parts::new(blocks) })
+        Some(Self { filters: Parts::new(filters), blocks: Some(Parts::new(blocks)) })
     }
 
     /// The newest version of a key in the file of this index. `hash` is that of lsm-tree's filters.
@@ -107,8 +110,8 @@ impl PinnedIndex {
         if self.filters.candidates(prefix).is_some_and(|filters| filters.iter().all(lacks)) {
             return Ok(None);
         }
-        let found =
-            self.blocks.candidates(prefix).and_then(|it| reader.search(table, it, key, reach));
+        let candidates = self.blocks.as_ref().and_then(|blocks| blocks.candidates(prefix));
+        let found = candidates.and_then(|it| reader.search(table, it, key, reach));
         // lsm-tree also reports the errors. It reads only the block of the key, which may be intact.
         found.map_or_else(|| reach.get(table, key, hash), Ok)
     }

@@ -88,6 +88,24 @@ fn the_newest_files_get_the_memory_for_pinned_indexes() {
 }
 
 #[test]
+fn all_filters_are_pinned_before_any_list_of_blocks() {
+    let directory = tempfile::tempdir().unwrap();
+    // A filter takes 0.6 KB, and a list of blocks 3 KB.
+    let options = TablesOptions { block_cache_bytes: 14_000, ..options() };
+    let (tables, _) = Tables::open(&directory.path().join("tables"), options).unwrap();
+    let value = "v".repeat(1_100);
+    for round in 1..=4 {
+        let changes = (0..500).map(|it| change(key(round * 500 + it, 1), Some(&value))).collect();
+        tables.insert(changes, Sequence(round)).unwrap();
+        flush_all(&tables);
+    }
+    assert_eq!(pinned(&tables), [3, 2, 1, 0]);
+    let is_excluded = |number: &u64| tables.get_in_memory(&key(*number, 1)) == Some(None);
+    assert!((0..500).filter(is_excluded).count() > 450);
+    assert!((500..2_500).all(|number| tables.get(&key(number, 1)).unwrap().is_some()));
+}
+
+#[test]
 fn a_get_in_memory_answers_from_the_caches_and_never_from_the_disk() {
     let directory = tempfile::tempdir().unwrap();
     let options = TablesOptions { row_cache_bytes: 1 << 20, ..options() };
