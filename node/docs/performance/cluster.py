@@ -101,6 +101,8 @@ def run(command: list[str], timeout: float | None = None, **variables: str) -> s
 class Cluster:
     """The nodes of `quoit up`. They stop, and their data is deleted, with `stack`."""
 
+    up_options: tuple[str, ...] = ()
+
     def __init__(
         self, stack: ExitStack, program: Path, data: Path, port: int, **variables: str
     ) -> None:
@@ -109,14 +111,16 @@ class Cluster:
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=data)))
         self.nodes_folder = self.folder / "nodes"
         self.client = [self.program, "--client", str(self.nodes_folder / "client")]
-        self.up = self.start("up", f"--dir={self.nodes_folder}", f"--base-port={port}")
+        self.up = self.start(
+            "up", f"--dir={self.nodes_folder}", f"--base-port={port}", *self.up_options
+        )
         self.wait_until(
             self.up, lambda: run([*self.client, "status"]).startswith("no problems")
         )
 
     def start(self, command: str, *arguments: str) -> "subprocess.Popen[str]":
         """Starts a program that runs as long as the cluster."""
-        log = self.stack.enter_context((self.folder / f"{command}.log").open("w"))
+        log = self.stack.enter_context((self.folder / f"{command}.log").open("a"))
         process = subprocess.Popen(
             [self.program, command, *arguments],
             stdin=subprocess.DEVNULL,
@@ -160,7 +164,7 @@ class Cluster:
         )
         return round(time.monotonic() - began, 1)
 
-    def invite(self) -> None:
+    def invite(self) -> "subprocess.Popen[str]":
         """Starts a further node, and waits until the node has asked to join."""
         files = self.folder / "invited"
         run(
@@ -173,6 +177,7 @@ class Cluster:
         node = self.start("serve", f"--config={files / 'quoit.toml'}")
         plan = [*self.client, "--json", "plan"]
         self.wait_until(node, lambda: bool(json.loads(run(plan))["staged"]))
+        return node
 
     def join(self) -> float:
         """Lets the invited node join, and returns the seconds that this took."""
