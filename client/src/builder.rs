@@ -10,7 +10,7 @@ use std::time::Duration;
 use quoit_protocol::{AskRecord, FailureCode};
 use quoit_quic::{NameResolver, ResolveError};
 use quoit_revocation::RevokedSerials;
-use quoit_ring::{Address, ClusterId, ParseClusterIdError, Zone, odd_character_hint};
+use quoit_ring::{Address, ClusterId, NodeId, ParseClusterIdError, Zone, odd_character_hint};
 use quoit_session::{Configuration, OperationError, Request, Seed};
 use serde::Deserialize;
 use tokio::sync::{mpsc, watch};
@@ -93,6 +93,7 @@ pub struct ClientBuilder {
     files: CredentialFiles,
     profile: Profile,
     zone: Option<Zone>,
+    own_node: Option<NodeId>,
     datacenter: Option<String>,
     in_flight_max: usize,
     connect_timeout: Duration,
@@ -235,6 +236,7 @@ impl ClientBuilder {
             files: CredentialFiles::default(),
             profile: Profile::new(),
             zone: None,
+            own_node: None,
             datacenter: None,
             in_flight_max: IN_FLIGHT_MAX,
             connect_timeout: CONNECT_TIMEOUT,
@@ -425,6 +427,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Says that the client runs in the process of this node. It prefers the node, and reaches it without the network.
+    #[doc(hidden)]
+    pub fn inside(mut self, node: NodeId) -> Self {
+        self.own_node = Some(node);
+        self
+    }
+
     /// The datacenter that is set, if any.
     #[doc(hidden)]
     pub fn datacenter_name(&self) -> Option<&str> {
@@ -476,6 +485,7 @@ impl ClientBuilder {
             client: self.name,
             in_flight_max: self.in_flight_max,
             zone: self.zone,
+            own_node: self.own_node,
             datacenter: self.datacenter,
         };
         let clock = Tokio::start();

@@ -15,6 +15,8 @@
 //! memory is allocated for it. QUIC's encryption already protects against third parties. The checksum detects
 //! faults in memory and code at both ends.
 
+use std::ops::Deref;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Length of the header.
@@ -63,7 +65,7 @@ pub enum FrameError {
 /// Removes the next complete frame from `buffer`; `None` if more bytes are needed. The body shares the buffer's
 /// memory.
 pub fn take_frame(
-    buffer: &mut BytesMut,
+    buffer: &mut (impl Buf + Deref<Target = [u8]>),
     body_bytes_max: usize,
 ) -> Result<Option<Frame>, FrameError> {
     if buffer.len() < HEADER_BYTES {
@@ -88,12 +90,12 @@ pub fn take_frame(
     if buffer.len() < HEADER_BYTES + length {
         return Ok(None);
     }
-    let mut bytes = buffer.split_to(HEADER_BYTES + length);
+    let mut bytes = buffer.copy_to_bytes(HEADER_BYTES + length);
     if frame_checksum(&bytes[..16], &bytes[HEADER_BYTES..]) != checksum {
         return Err(FrameError::Damaged);
     }
     bytes.advance(HEADER_BYTES);
-    Ok(Some(Frame { kind, request, body: bytes.freeze() }))
+    Ok(Some(Frame { kind, request, body: bytes }))
 }
 
 /// Appends a frame to `buffer`. `write_body` writes the body directly into the buffer.

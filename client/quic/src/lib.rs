@@ -3,6 +3,7 @@
 mod dates;
 mod distance;
 mod resolver;
+mod shortcut;
 #[cfg(unix)]
 mod socket;
 
@@ -22,6 +23,7 @@ use quinn::{
 pub use dates::with_dates;
 pub use distance::Distance;
 pub use resolver::{NameResolver, ResolveError};
+pub use shortcut::{Offer, Shortcut};
 
 use distance::DistantSocket;
 

@@ -21,6 +21,7 @@ const AVOIDED: u32 = 4;
 struct Rank {
     penalty: u32,
     distance: u32,
+    is_other_process: bool,
     load: u32,
 }
 
@@ -225,7 +226,13 @@ impl Session {
         let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;
-        Some(Rank { penalty, distance: self.distance(node, record), load: peer.in_flight })
+        let is_other_process = self.configuration.own_node != Some(node);
+        Some(Rank {
+            penalty,
+            distance: self.distance(node, record),
+            is_other_process,
+            load: peer.in_flight,
+        })
     }
 
     /// Distance to a node: 0 in the client's rack, 1 in its datacenter, 2 elsewhere. 0 if the client's datacenter is not

@@ -28,6 +28,8 @@ pub struct Configuration {
     /// Datacenter and rack of the client. Of equally suitable nodes, those in the same rack are asked first, then
     /// those in the same datacenter.
     pub zone: Option<Zone>,
+    /// The node in whose process the client runs. It comes before the others of its rack.
+    pub own_node: Option<NodeId>,
     /// Datacenter of the client; `None` for that of `zone`. If datacenters count separately, requests at local levels are
     /// sent only to nodes there.
     pub datacenter: Option<String>,

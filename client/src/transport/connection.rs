@@ -9,16 +9,17 @@
 mod tests;
 
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, Endpoint, ReadError, RecvStream, SendStream, WriteError};
 use quoit_protocol::frame::{
     BODY_BYTES_MAX, FRAME_SERIES_SINCE, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
 use quoit_protocol::{ClientRequest, ClientResponse};
-use quoit_quic::{let_others_run, with_dates};
+use quoit_quic::{Offer, Shortcut, let_others_run, with_dates};
 use quoit_session::{LinkFailure, LinkId};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
@@ -88,6 +89,8 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     pub(crate) server_name: String,
     pub(crate) credentials: Arc<Credentials>,
+    /// Whether the client runs in the process of a node, so that the connection may have a [`Shortcut`].
+    pub(crate) is_inside_node: bool,
 }
 
 /// The queue of frames for a connection.
@@ -203,7 +206,17 @@ pub(crate) async fn run(
             if events.send(LinkEvent::Opened { id }).await.is_err() {
                 return;
             }
-            match converse(id, &connection, send, receive, &outgoing, &events).await {
+            match converse(
+                id,
+                target.is_inside_node,
+                &connection,
+                send,
+                receive,
+                &outgoing,
+                &events,
+            )
+            .await
+            {
                 EndReason::Closed(_) => return,
                 EndReason::Broken(what) => LinkFailure::Unreachable(what),
                 EndReason::Lost => lost(&target, &connection.closed().await),
@@ -228,6 +241,7 @@ enum EndReason {
 /// Writes and reads until the connection ends, and closes it if it is still open.
 async fn converse(
     id: ConnectionId,
+    is_inside_node: bool,
     connection: &Connection,
     mut send: SendStream,
     mut receive: RecvStream,
@@ -235,8 +249,12 @@ async fn converse(
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
     let ((large_frames, queued), mut large) = (mpsc::unbounded_channel(), None);
+    let offered = is_inside_node.then(|| Shortcut::offer(connection)).flatten();
+    let (requests, answers) =
+        offered.map(|(offer, end)| ((offer, end.sender), end.receiver)).unzip();
     let ended = tokio::select! {
-        ended = write(&mut send, large_frames, outgoing) => ended,
+        ended = write(&mut send, large_frames, requests, outgoing) => ended,
+        Some(ended) = read_shortcut(id, answers, events) => ended,
         Err(error) = write_large(connection, &mut large, queued, outgoing) => unwritten(&error),
         ended = read_shared(id, &mut receive, outgoing, events) => ended,
         ended = read_large(id, connection, events) => ended,
@@ -322,6 +340,7 @@ fn is_crypto(code: quinn::TransportErrorCode) -> bool {
 async fn write(
     shared: &mut SendStream,
     large_frames: mpsc::UnboundedSender<Bytes>,
+    shortcut: Option<(Offer, mpsc::Sender<Bytes>)>,
     outgoing: &Outgoing,
 ) -> EndReason {
     loop {
@@ -329,6 +348,14 @@ async fn write(
             Ok(taken) => taken,
             Err(reason) => return EndReason::Closed(reason),
         };
+        if let Some((_, sender)) = shortcut.as_ref().filter(|(offer, _)| offer.is_accepted()) {
+            for chunk in [frames].into_iter().chain(large) {
+                outgoing.queue().bytes -= chunk.len();
+                // An error means that the node closes the connection. The readers report why.
+                let _ = sender.send(chunk).await;
+            }
+            continue;
+        }
         // The receiver lives as long as this function runs.
         large.into_iter().for_each(|frame| drop(large_frames.send(frame)));
         if let Err(error) = outgoing.write(shared, frames).await {
@@ -395,6 +422,21 @@ async fn read_shared(
     }
 }
 
+/// Reads the responses of a node in this process. `None` if none come this way any more.
+async fn read_shortcut(
+    id: ConnectionId,
+    chunks: Option<mpsc::Receiver<Bytes>>,
+    events: &mpsc::Sender<LinkEvent>,
+) -> Option<EndReason> {
+    let mut chunks = chunks?;
+    loop {
+        match take_responses(&mut chunks.recv().await?) {
+            Ok(responses) => events.send(LinkEvent::Received { id, responses }).await.ok()?,
+            Err(what) => return Some(EndReason::Broken(what)),
+        }
+    }
+}
+
 /// Reads the large responses, each from its own stream.
 async fn read_large(
     id: ConnectionId,
@@ -429,7 +471,7 @@ async fn read_one(mut stream: RecvStream) -> Result<Vec<(u64, ClientResponse)>, 
         .read_to_end(HEADER_BYTES + BODY_BYTES_MAX)
         .await
         .map_err(|error| format!("a large answer cannot be read: {error}"))?;
-    let mut buffer = BytesMut::from(Bytes::from(bytes));
+    let mut buffer = Bytes::from(bytes);
     let responses = take_responses(&mut buffer)?;
     if responses.len() != 1 || !buffer.is_empty() {
         return Err("a stream for one large response contains something else".into());
@@ -437,7 +479,9 @@ async fn read_one(mut stream: RecvStream) -> Result<Vec<(u64, ClientResponse)>, 
     Ok(responses)
 }
 
-fn take_responses(buffer: &mut BytesMut) -> Result<Vec<(u64, ClientResponse)>, String> {
+fn take_responses(
+    buffer: &mut (impl Buf + Deref<Target = [u8]>),
+) -> Result<Vec<(u64, ClientResponse)>, String> {
     let mut responses = Vec::new();
     loop {
         let frame = match take_frame(buffer, BODY_BYTES_MAX) {

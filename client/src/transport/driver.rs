@@ -38,6 +38,7 @@ const LINK_EVENTS_MAX: usize = 1_024;
 pub(crate) struct Driver {
     session: Session,
     cluster: ClusterId,
+    is_inside_node: bool,
     endpoint: Endpoint,
     credentials: Arc<Credentials>,
     clock: Tokio,
@@ -83,6 +84,7 @@ impl Driver {
         let hello = quoit_session::hello(configuration.cluster, &configuration.client);
         Self {
             cluster: configuration.cluster,
+            is_inside_node: configuration.own_node.is_some(),
             session: Session::new(configuration, seed),
             endpoint,
             credentials,
@@ -322,6 +324,7 @@ impl Driver {
             address,
             server_name: tls::server_name(self.cluster),
             credentials: Arc::clone(&self.credentials),
+            is_inside_node: self.is_inside_node,
         };
         let link_events = self.link_event_sender.clone();
         tokio::spawn(connection::run(target, self.endpoint.clone(), outgoing, link_events));

@@ -40,6 +40,7 @@ impl FoundingClient {
     /// [`ConnectError::Forbidden`], if this client is no administrator.
     pub async fn ask(&self, address: SocketAddr, request: Found) -> Result<Finding, ConnectError> {
         let target = Target {
+            is_inside_node: false,
             id: ConnectionId::main(LinkId(0)),
             address,
             server_name: tls::server_name(self.cluster),

@@ -1,9 +1,8 @@
 //! The connection of the HTTP server to the cluster. It uses the client library, so every node serves all keys by
 //! HTTP, with the library's routing, retries and deadlines.
 //!
-//! Requests for keys of this node go through QUIC as well. A direct path into the event loop would be faster for
-//! those, but would need its own retries and deadlines. Also, HTTP has threads of its own, so that TLS and JSON do
-//! not delay replication.
+//! The client prefers this node for the keys that it holds, and passes the frames to it through a channel. HTTP has threads of its own,
+//! so that TLS and JSON do not delay replication.
 //!
 //! The gateway connects with the node's certificate, because nodes accept clients with the certificate of a node too.
 //! It tries all members that the node knows, so HTTP works before the node itself serves.
@@ -275,6 +274,7 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
                 .builder
                 .clone()
                 .name(format!("http of {}", access.settings.node))
+                .inside(access.settings.node)
                 // Waiting requests would take the gateway's room from other tables.
                 .profile(Profile::new().throttling(Throttling::Fail))
                 .contacts(access.contact_points())

@@ -51,6 +51,7 @@ impl Client {
     ) -> Self {
         let mut random = stream(seed, "client", number as u64);
         let configuration = Configuration {
+            own_node: None,
             cluster,
             contact_points: (0..machines).map(address_of).collect(),
             client: format!("client {number}"),

@@ -89,6 +89,7 @@ impl World {
             client: "test".into(),
             in_flight_max: 3,
             zone: None,
+            own_node: None,
             datacenter: None,
         };
         Self {

@@ -65,8 +65,44 @@ async fn a_node_learns_that_the_client_closes_even_if_the_congestion_window_is_f
     let outgoing = Arc::new(Outgoing::default());
     outgoing.close("the client is closed".to_owned());
     let (events, _events) = mpsc::channel(1);
-    converse(ConnectionId::main(LinkId(1)), &pair.client, send, receive, &outgoing, &events).await;
+    converse(ConnectionId::main(LinkId(1)), false, &pair.client, send, receive, &outgoing, &events)
+        .await;
     // Without the packet, the idle timeout would end the connection.
     let end = pair.node.closed().await;
     assert!(matches!(end, ConnectionError::ApplicationClosed(_)), "{end}");
+}
+
+#[tokio::test]
+async fn requests_take_the_shortcut_once_the_node_has_accepted_it() {
+    let pair = loopback::connect(None).await;
+    let (send, receive) = pair.client.open_bi().await.unwrap();
+    let (outgoing, (events, _events)) = (Arc::new(Outgoing::default()), mpsc::channel(1));
+    let ask = |request| {
+        outgoing.put(request, &quoit_protocol::AskRecord {}.into());
+        outgoing.flush();
+    };
+    let node = async {
+        ask(1);
+        let _streams = pair.node.accept_bi().await.unwrap();
+        let stranger = loopback::connect(None).await;
+        assert!(Shortcut::accept(&stranger.node).is_none());
+        let mut shortcut = Shortcut::accept(&pair.node).unwrap();
+        ask(2);
+        let mut chunk = shortcut.receiver.recv().await.unwrap();
+        assert_eq!(take_frame(&mut chunk, BODY_BYTES_MAX).unwrap().unwrap().request, 2);
+        pair.node.close(0_u32.into(), b"revoked");
+        assert_eq!(shortcut.receiver.recv().await, None, "it ends with the connection");
+    };
+    tokio::join!(
+        node,
+        converse(
+            ConnectionId::main(LinkId(1)),
+            true,
+            &pair.client,
+            send,
+            receive,
+            &outgoing,
+            &events
+        )
+    );
 }

@@ -12,7 +12,7 @@ use quoit_certificates::bearer::{Bearer, bearer_of_connection};
 use quoit_core::peer::{ALPN_PEER, PeerHello, PeerMessage, PeerWelcome};
 use quoit_protocol::ClientRequest;
 use quoit_protocol::frame::{Frame, HEADER_BYTES};
-use quoit_quic::let_others_run;
+use quoit_quic::{Shortcut, let_others_run};
 use quoit_ring::NodeId;
 use tokio::time::{sleep_until, timeout};
 
@@ -364,6 +364,9 @@ async fn accept_client(
         _ => return Err(Fault::garbage("a message came before hello")),
     }
     let mut tasks = Tasks::new(Arc::clone(shared), Arc::clone(link), from);
-    tasks.foreground(answers, requests);
+    match Shortcut::accept(&link.connection) {
+        Some(shortcut) => tasks.shortcut(shortcut, answers, requests),
+        None => tasks.foreground(answers, requests),
+    }
     Ok(tasks)
 }

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use quinn::{ConnectionError, RecvStream, SendStream};
+use quoit_quic::Shortcut;
 use tokio::task::JoinSet;
 
 use super::closing::{Close, Fault};
 use super::link::Link;
 use super::origin::Origin;
 use super::outbox::Outbox;
-use super::reading::{FrameReader, read_large_streams, read_stream};
+use super::reading::{FrameReader, read_large_streams, read_shortcut, read_stream};
 use super::shared::Shared;
 use super::stats::add;
 use crate::log_target;
@@ -52,6 +53,24 @@ impl Tasks {
     pub(super) fn background(&mut self, send: SendStream, frames: FrameReader) {
         let outbox = Arc::clone(&self.link.background);
         self.stream(outbox, send, frames, BACKGROUND_LARGE_PRIORITY);
+    }
+
+    /// Serves a client in this process. All answers take the shortcut. Its first requests may still come on the stream.
+    pub(super) fn shortcut(
+        &mut self,
+        Shortcut { sender, receiver }: Shortcut,
+        send: SendStream,
+        frames: FrameReader,
+    ) {
+        let outbox = Arc::clone(&self.link.foreground);
+        self.set.spawn(async move { outbox.write_shortcut(sender, send).await });
+        self.set.spawn(read_shortcut(
+            receiver,
+            self.from,
+            Arc::clone(&self.link),
+            Arc::clone(&self.shared),
+        ));
+        self.set.spawn(read_stream(frames, self.from, Arc::clone(&self.link)));
     }
 
     fn stream(

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream, WriteError};
 use quoit_protocol::frame::{HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX};
 use quoit_quic::let_others_run;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use super::closing::{Close, Fault, NOT_READING};
@@ -147,6 +147,32 @@ impl Outbox {
         written.map(|_| ())
     }
 
+    /// Like [`Outbox::write`], for a client in this process. The stream only tells it the end.
+    pub(super) async fn write_shortcut(
+        &self,
+        sender: mpsc::Sender<Bytes>,
+        mut stream: SendStream,
+    ) -> Result<(), Fault> {
+        let mut chunks = Vec::new();
+        loop {
+            let is_finishing = self.take(&mut chunks);
+            chunks.extend(self.queue().large.drain(..));
+            for chunk in chunks.drain(..) {
+                self.on_written(chunk.len());
+                sender.send(chunk).await.map_err(|_| Fault::Lost)?;
+            }
+            if is_finishing {
+                break;
+            }
+            self.ready.notified().await;
+        }
+        // All places of the channel are free once the client has read everything.
+        drop(sender.reserve_many(sender.max_capacity()).await);
+        let ended = end(&mut stream).await;
+        self.written.notify_one();
+        ended
+    }
+
     /// Waits until the writing tasks have ended after [`Outbox::finish`]. May be called once.
     pub(super) async fn finished(&self) {
         self.written.notified().await;
@@ -218,12 +244,16 @@ impl Outbox {
         while !chunks.is_empty() {
             let written = stream.write_chunks(chunks).await.map_err(unwritten)?;
             chunks = &mut chunks[written.chunks..];
-            self.bytes.fetch_sub(written.bytes, Ordering::Relaxed);
-            self.progress.notify_waiters();
-            sub(&self.counters.queued_bytes, written.bytes);
-            add(&self.counters.sent_bytes, written.bytes);
+            self.on_written(written.bytes);
         }
         Ok(())
+    }
+
+    fn on_written(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.progress.notify_waiters();
+        sub(&self.counters.queued_bytes, bytes);
+        add(&self.counters.sent_bytes, bytes);
     }
 
     /// Waits until no more than a sixteenth ([`UNREAD_SHARE`]) of the permitted bytes is queued. Fails if the

@@ -11,7 +11,7 @@ use quoit_protocol::frame::{
     BODY_BYTES_MAX, Frame, FrameError, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
 use tokio::io::AsyncReadExt;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
@@ -162,21 +162,47 @@ pub(super) async fn read_stream(
 ) -> Result<(), Fault> {
     let mut pending = PendingControlRequest::default();
     while let Some(frame) = frames.next().await? {
-        let bytes = HEADER_BYTES + frame.body.len();
-        match from.inbound(frame)? {
-            Some(inbound) if is_foreign_gossip(&inbound, from, &frames.shared) => {}
-            Some(inbound) if is_control_request(&inbound) => {
-                pending.submit(&link, &frames.shared, inbound, bytes).await?;
-            }
-            Some(inbound) => {
-                let arrived = Arrived { inbound, at: frames.filled_at };
-                deliver(&link, &frames.shared, arrived, bytes).await?;
-            }
-            None => {}
-        }
-        link.wait_until_allowed().await?;
+        pass_on((frame, frames.filled_at), (&link, from), &frames.shared, &mut pending).await?;
     }
     pending.submitted().await
+}
+
+/// Passes all requests of a client in this process to the inbox, under the same limits.
+pub(super) async fn read_shortcut(
+    mut chunks: mpsc::Receiver<Bytes>,
+    from: Origin,
+    link: Arc<Link>,
+    shared: Arc<Shared>,
+) -> Result<(), Fault> {
+    let mut pending = PendingControlRequest::default();
+    while let Some(mut chunk) = chunks.recv().await {
+        let at = Instant::now();
+        add(&shared.counters.received_bytes, chunk.len());
+        while let Some(frame) = take_frame(&mut chunk, BODY_BYTES_MAX).map_err(Fault::garbage)? {
+            add(&shared.counters.received_messages, 1);
+            pass_on((frame, at), (&link, from), &shared, &mut pending).await?;
+        }
+    }
+    pending.submitted().await
+}
+
+/// Passes one frame to the inbox, and waits until its sender may send the next.
+async fn pass_on(
+    (frame, at): (Frame, Instant),
+    (link, from): (&Link, Origin),
+    shared: &Arc<Shared>,
+    pending: &mut PendingControlRequest,
+) -> Result<(), Fault> {
+    let bytes = HEADER_BYTES + frame.body.len();
+    match from.inbound(frame)? {
+        Some(inbound) if is_foreign_gossip(&inbound, from, shared) => {}
+        Some(inbound) if is_control_request(&inbound) => {
+            pending.submit(link, shared, inbound, bytes).await?;
+        }
+        Some(inbound) => deliver(link, shared, Arrived { inbound, at }, bytes).await?,
+        None => {}
+    }
+    link.wait_until_allowed().await
 }
 
 /// Passes the large frames of a connection to the inbox. QUIC limits the number of their streams.

@@ -2,4 +2,5 @@ mod hostile;
 mod limits;
 mod names;
 mod peers;
+mod shortcuts;
 mod world;

@@ -186,3 +186,13 @@ fn a_table_whose_level_asks_for_too_many_replicas_does_not_close_the_others() {
     assert!(record.check().is_err());
     assert_eq!(world(None, Level::One).session.check_record(&record), Ok(()));
 }
+
+#[test]
+fn a_client_inside_a_node_asks_that_node_first_and_then_another() {
+    for own in [1, 2] {
+        let mut world = world(Some("dc1"), Level::LocalQuorum);
+        world.session.configuration.own_node = Some(NodeId(own));
+        assert_eq!(world.send(get()).1.link, LinkId(own));
+        assert_eq!(sent(world.next()).link, LinkId(3 - own));
+    }
+}
