@@ -3,7 +3,8 @@
 //! The pair stays as a [trace](crate::version::Version::is_trace), and the digests stay as they are. So each replica sheds on its own.
 //!
 //! Each key costs a write. So the store takes samples of the leaves that have pairs to be collected, and makes a pass over all of
-//! them only if a sample finds enough. Without such pairs, nothing is read.
+//! them only if a sample finds enough. Without such pairs, nothing is read. Tables that have reached their quota get passes
+//! without a sample, because each byte counts for them, and the samples may only meet other tables.
 
 use bytes::Bytes;
 use quoit_ring::{HybridTime, Placement, TableId};
@@ -27,6 +28,8 @@ const SAMPLE_STRIDE: usize = 40_503;
 const MUCH_DIVISOR: usize = 4;
 /// Minimum size of the expired values of a key. Less is not worth a write.
 const KEY_BYTES_MIN: usize = 64;
+/// A pass over full tables is followed by one sample for this number of its steps. That bounds the cost of a table that stays full.
+const STEPS_PER_SAMPLE: usize = 16;
 
 /// The values that have expired for certain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,6 +38,16 @@ pub struct Expired {
     pub until: HybridTime,
     /// The tables for which that holds, ascending, with their placements.
     pub tables: Vec<(TableId, Placement)>,
+    /// The tables that have reached their quota.
+    pub full: Vec<TableId>,
+}
+
+impl Expired {
+    fn of_full_tables(&self) -> Self {
+        let mut only = self.clone();
+        only.tables.retain(|(id, _)| self.full.contains(id));
+        only
+    }
 }
 
 /// The progress of the shedding. Nothing of it is saved.
@@ -44,6 +57,10 @@ pub struct Shedding {
     pass: Option<Bytes>,
     /// The first leaf of the next sample.
     sample_leaf: usize,
+    /// Whether the pass is only for the full tables.
+    is_for_full: bool,
+    /// Number of steps of the last such pass that no sample has followed yet.
+    steps_owed: usize,
     /// See [`Shedding::eager`].
     is_eager: bool,
 }
@@ -79,7 +96,11 @@ impl Writer {
         }
         let bytes_min = if shedding.is_eager { 1 } else { KEY_BYTES_MIN };
         if let Some(from) = &shedding.pass {
-            let Search { keys, next, .. } = self.search_expired(from, expired, bytes_min);
+            let Search { keys, next, .. } = match shedding.is_for_full {
+                true => self.search_expired(from, &expired.of_full_tables(), 1),
+                false => self.search_expired(from, expired, bytes_min),
+            };
+            shedding.steps_owed += usize::from(shedding.is_for_full);
             keys.into_iter().for_each(|key| self.shed(key, expired));
             shedding.pass = next;
         } else {
@@ -93,7 +114,12 @@ impl Writer {
             let is_much = sample.expired_bytes >= sample.data_bytes / MUCH_DIVISOR;
             let is_due =
                 !sample.keys.is_empty() && (is_much || shedding.is_eager || !self.has_room());
-            shedding.pass = is_due.then(|| leaf_range(0).0);
+            shedding.steps_owed = shedding.steps_owed.saturating_sub(STEPS_PER_SAMPLE);
+            // If both kinds of passes are due, they take turns.
+            let yields = is_due && shedding.is_for_full;
+            shedding.is_for_full =
+                shedding.steps_owed == 0 && !yields && !expired.of_full_tables().tables.is_empty();
+            shedding.pass = (is_due || shedding.is_for_full).then(|| leaf_range(0).0);
         }
         shedding.pass.is_some()
     }

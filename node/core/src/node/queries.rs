@@ -65,7 +65,8 @@ impl NodeCore {
         });
         let mut tables: Vec<_> = tables.map(|table| (table.id, table.placement())).collect();
         tables.sort_unstable();
-        Some(Expired { until, tables })
+        let full = record.tables.iter().filter(|it| it.quota.is_full).map(|it| it.id).collect();
+        Some(Expired { until, tables, full })
     }
 
     /// The corrected clock: the median of the wall clocks of this node and its peers. Reads return no value that

@@ -86,6 +86,7 @@ impl WriterCommand {
                 let held = writer.digests().tables();
                 expired.tables.retain(|(id, _)| {
                     held.get(id).is_some_and(|it| it.bytes >= SHEDDING_TABLE_BYTES_MIN)
+                        || expired.full.contains(id)
                 });
             }
             Self::ReportLoss(lost) => writer.report_loss(&lost),

@@ -208,7 +208,8 @@ fn expired_values_lose_their_bytes_and_keep_their_digests() {
     let all = all.map(|(number, length, expires)| expiring(number, length, expires));
     assert!(all.iter().all(|it| is_merged(&rig.apply(it.clone()))));
     let leaves = figures_and_leaves(rig.writer.digests()).1;
-    let expired = Expired { until: end, tables: vec![(TableId(1), placement(&key(0)))] };
+    let expired =
+        Expired { until: end, tables: vec![(TableId(1), placement(&key(0)))], full: Vec::new() };
     let mut shedding = Shedding::default();
     while rig.writer.continue_shedding(&mut shedding, &expired) {}
     // A replica that still has the values does not bring them back.
@@ -223,4 +224,19 @@ fn expired_values_lose_their_bytes_and_keep_their_digests() {
     assert_eq!(figures_and_leaves(rig.writer.digests()).1, leaves);
     let folded = fold(&sets.into());
     assert_eq!(folded.collectible(0..LEAVES, end).count(), 0, "a trace stays as long as its value");
+}
+
+#[test]
+fn a_table_that_has_reached_its_quota_sheds_even_a_short_value() {
+    let (mut rig, key, end) = (Rig::with(1, options()), key(0), HybridTime(1 << 40));
+    let Version { dot, content, .. } = version(&key, 1, 1, "short");
+    assert!(is_merged(
+        &rig.apply(merge(&key, SiblingSet::of(Version::new(dot, content, Some(end)))))
+    ));
+    for (full, bytes_left) in [(vec![], 5), (vec![key.table()], 0)] {
+        let expired = Expired { until: end, tables: vec![(key.table(), placement(&key))], full };
+        let mut shedding = Shedding::default();
+        while rig.writer.continue_shedding(&mut shedding, &expired) {}
+        assert_eq!(rig.writer.held(&key, placement(&key)).unwrap().set.value_bytes(), bytes_left);
+    }
 }
