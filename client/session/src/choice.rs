@@ -1,5 +1,6 @@
 //! The choice of the node that a request is sent to: the least busy primary of its key, since any primary can
-//! coordinate (Dynamo, section 6.4). In `register` tables, each key has a preferred coordinator for its writes.
+//! coordinate (Dynamo, section 6.4). In `register` tables, each key has a preferred coordinator for its writes. A client inside a node
+//! prefers that node.
 
 use quoit_protocol::edit::ATTEMPTS_SINCE;
 use quoit_protocol::{ClientRequest, FailureCode};
@@ -15,13 +16,14 @@ const TRIED: u32 = 1;
 const NOT_PRIMARY: u32 = 2;
 /// Penalty of a node that has not answered in time, or cannot serve at the moment.
 const AVOIDED: u32 = 4;
+/// The client's own node is chosen until it has this many more open requests than another one. Then it is probably slow.
+const OWN_NODE_LEAD: u32 = 32;
 
 /// Rank of a node. The node with the lowest is chosen; fields are compared in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     penalty: u32,
     distance: u32,
-    is_other_process: bool,
     load: u32,
 }
 
@@ -226,13 +228,16 @@ impl Session {
         let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;
-        let is_other_process = self.configuration.own_node != Some(node);
-        Some(Rank {
-            penalty,
-            distance: self.distance(node, record),
-            is_other_process,
-            load: peer.in_flight,
-        })
+        let lead = if self.prefers(node, pending, record) { 0 } else { OWN_NODE_LEAD };
+        Some(Rank { penalty, distance: self.distance(node, record), load: peer.in_flight + lead })
+    }
+
+    /// Whether a node is the client's own, and may get all requests of this table. A limited rate is divided among the nodes.
+    fn prefers(&self, node: NodeId, pending: &Pending, record: &ClusterRecord) -> bool {
+        let table = || record.table_or_owner(pending.operation.request.table()?);
+        // Hidden tables count towards the rate of their owner.
+        self.configuration.own_node == Some(node)
+            && table().is_none_or(|it| it.quota.rate_max.is_none())
     }
 
     /// Distance to a node: 0 in the client's rack, 1 in its datacenter, 2 elsewhere. 0 if the client's datacenter is not

@@ -28,7 +28,7 @@ pub struct Configuration {
     /// Datacenter and rack of the client. Of equally suitable nodes, those in the same rack are asked first, then
     /// those in the same datacenter.
     pub zone: Option<Zone>,
-    /// The node in whose process the client runs. It comes before the others of its rack.
+    /// The node in whose process the client runs. It is preferred to equally near ones.
     pub own_node: Option<NodeId>,
     /// Datacenter of the client; `None` for that of `zone`. If datacenters count separately, requests at local levels are
     /// sent only to nodes there.
