@@ -19,6 +19,8 @@ const CONNECTIONS_BOUNDS: (u64, u64) = (1_024, 16_384);
 const IDLE_SECONDS: u64 = 75;
 /// Default maximum number of operations that the endpoints have in progress.
 const IN_FLIGHT_MAX: usize = 256;
+/// A node with little memory has one such operation for this number of bytes. Each may gather a page of a MiB.
+const MEMORY_PER_OPERATION: u64 = 4 << 20;
 
 /// `[http]`
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,6 +150,9 @@ pub(super) fn read(
     let fitting = memory_bytes
         .map_or(CONNECTIONS_MAX, |it| (it / MEMORY_PER_CONNECTION).clamp(least, most) as usize);
     let connections_max = section.number("connections_max", 8..=100_000, fitting);
+    let in_flight = memory_bytes.map_or(IN_FLIGHT_MAX, |it| {
+        ((it / MEMORY_PER_OPERATION) as usize).clamp(IN_FLIGHT_MAX / 4, IN_FLIGHT_MAX)
+    });
     let (trusted_proxies, plain_from_proxies) = read_proxies(section);
     let settings = HttpSettings {
         listen,
@@ -166,7 +171,7 @@ pub(super) fn read(
             1..=100_000,
             connections_max,
         ),
-        in_flight_max: section.number("in_flight_max", 1..=4_096, IN_FLIGHT_MAX),
+        in_flight_max: section.number("in_flight_max", 1..=4_096, in_flight),
         threads: section.number("threads", 0..=256, 0),
     };
     if (data || page) && !listen.ip().is_loopback() && !settings.is_guarded() {

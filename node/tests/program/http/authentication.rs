@@ -33,9 +33,11 @@ fn connector(authority_pem: &str, client: Option<&Path>) -> TlsConnector {
         .add(CertificateDer::from_pem_slice(authority_pem.as_bytes()).expect("PEM"))
         .expect("good");
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    // So the tests use both versions.
+    let version = if client.is_some() { &rustls::version::TLS13 } else { &rustls::version::TLS12 };
     let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .expect("TLS 1.3")
+        .with_protocol_versions(&[version])
+        .expect("a known version")
         .with_root_certificates(roots);
     let config = match client {
         None => builder.with_no_client_auth(),
