@@ -174,6 +174,13 @@ impl SimulatedCluster {
         delay_us + route.more_us + distance_us
     }
 
+    /// Whether a link of limited bandwidth has been busy with a large frame within this time.
+    pub fn was_transferring(&self, within_us: u64) -> bool {
+        let was_busy =
+            |route: &Route| route.busy_until_us[1] > self.time_us.saturating_sub(within_us);
+        self.network.layout.bytes_per_second.is_some() && self.network.routes.iter().any(was_busy)
+    }
+
     /// Additional delay of a message between a datacenter and a node.
     pub(crate) fn distance_us(&self, datacenter: u32, node: usize) -> u64 {
         let is_near = self.machines[node].layout.datacenter == datacenter;

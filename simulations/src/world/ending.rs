@@ -123,9 +123,9 @@ impl World {
         self.wait_for_endings(cluster);
         self.wait_for_publishers(cluster);
         self.read_all(cluster, &keys, false);
-        self.run_for(cluster, 2_000_000);
+        self.wait_for_read_repairs(cluster);
         self.read_all(cluster, &keys, true);
-        self.run_for(cluster, 2_000_000);
+        self.wait_for_read_repairs(cluster);
         self.wait_for_publishers(cluster);
         if self.checks.is_violated() {
             return;
@@ -165,6 +165,16 @@ impl World {
         }
         if self.schedule.extras.has_outage && !self.checks.is_violated() {
             self.check_outage(cluster);
+        }
+    }
+
+    /// Gives the repairs that reads have begun two seconds, and up to a minute while slow links carry their values.
+    fn wait_for_read_repairs(&mut self, cluster: &mut SimulatedCluster) {
+        for _ in 0..30 {
+            self.run_for(cluster, 2_000_000);
+            if !cluster.was_transferring(1_000_000) {
+                break;
+            }
         }
     }
 
