@@ -12,12 +12,14 @@
 //! | `clearance` | decides in which virtual nodes the replicas have all states that can still take effect |
 //! | `member` | answers the questions of sweepers |
 //! | `comparison` | compares the lists of the replicas |
+//! | `dates` | lets a sweep write entries of global indexes without rounds for their items |
 //! | `rounds` | has rounds made for keys, and waits for the trims of their events |
 //! | `progress` | what another node needs to continue a sweep |
 //! | `waits` | tells operators why a sweep cannot go on |
 
 mod clearance;
 mod comparison;
+mod dates;
 pub(crate) mod member;
 pub(crate) mod progress;
 mod rounds;

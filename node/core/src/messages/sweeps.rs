@@ -1,6 +1,7 @@
 //! The messages with which a sweep asks the members. Since peer protocol 7.
 
 use bytes::Bytes;
+use quoit_protocol::Key;
 use quoit_ring::tracking::Sweep;
 use quoit_ring::{ConfigurationNumber, Epoch, TableId, VnodeIndex};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,9 @@ pub struct KeyRange {
     pub vnodes: Vec<(VnodeIndex, ConfigurationNumber)>,
     /// Stored bytes of the first key (included).
     pub from: Bytes,
+    /// The virtual nodes of which this replica sends the [entries](ListedKey::entries), ascending. Since protocol 8.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries_of: Vec<VnodeIndex>,
 }
 
 /// The answer to a [`SweepQuestion`].
@@ -71,6 +75,9 @@ pub struct ListedKey {
     pub needs_round: bool,
     /// The indexes of this sweep for which the value is too long.
     pub omitted_from: Vec<TableId>,
+    /// The entries of global indexes, each with its key and value, if the state needs its round for nothing else.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries: Vec<(TableId, Key, Bytes)>,
 }
 
 /// Why a member cannot answer a [`SweepQuestion`] now.

@@ -80,8 +80,13 @@ impl KeySearch {
     /// What the sweeper is told of a key, and the size of the key with its state.
     fn judge(&self, row: &PageRow) -> (ListedKey, usize) {
         let key = row.key.bytes().clone();
-        let mut listed =
-            ListedKey { key, ballot: None, needs_round: false, omitted_from: Vec::new() };
+        let mut listed = ListedKey {
+            key,
+            ballot: None,
+            needs_round: false,
+            omitted_from: Vec::new(),
+            entries: Vec::new(),
+        };
         let Found::Set(encoded) = &row.read.found else { return (listed, row.key.bytes().len()) };
         let set = codec::decode(encoded).unwrap_or_default();
         if let Some(version) = set.versions().last() {
@@ -93,8 +98,7 @@ impl KeySearch {
                     set.versions().iter().any(|it| it.expires.is_some() && it.due().is_none())
                 }
                 SweepKind::Indexes => {
-                    self.lacks_entries(row, version, &mut listed.omitted_from)
-                        || set.has_intended_write()
+                    self.lacks_entries(row, version, &mut listed) || set.has_intended_write()
                 }
                 SweepKind::Drain => {
                     let oldest = extension.and_then(|it| it.outbox.first());
@@ -106,16 +110,13 @@ impl KeySearch {
                 }
             };
         }
-        (listed, row.key.bytes().len() + codec::whole_bytes(&set).max(encoded.len()))
+        let bytes = codec::whole_bytes(&set).max(encoded.len()).max(bytes_of_entries(&listed));
+        (listed, row.key.bytes().len() + bytes)
     }
 
-    /// Whether an index of this sweep may lack the entry of a state's value. Notes the indexes for which the value is too long.
-    fn lacks_entries(
-        &self,
-        row: &PageRow,
-        version: &Version,
-        omitted_from: &mut Vec<TableId>,
-    ) -> bool {
+    /// Whether an index of this sweep may lack the entry of a state's value. Notes the indexes for which the value is too long, and
+    /// the entries that can replace the round.
+    fn lacks_entries(&self, row: &PageRow, version: &Version, listed: &mut ListedKey) -> bool {
         let bytes: &Bytes = match (&version.content, row.read.values.first()) {
             (Content::Tombstone, _) => return false,
             (Content::Value { bytes, .. }, _) => bytes,
@@ -124,21 +125,43 @@ impl KeySearch {
         };
         let indexes = self.table.indexes().iter().filter(|it| it.is_filled_by(self.range.began));
         if bytes.len() > TRACKED_VALUE_BYTES_MAX {
-            omitted_from.extend(indexes.map(|index| index.id));
+            listed.omitted_from.extend(indexes.map(|index| index.id));
             return false;
         }
         let key = client_key(&row.key);
         let value = IndexedValue::new(&key, bytes, self.table.schema.is_some(), self.ring_key);
         let rows = version.extension.as_ref().map_or(&[][..], |extension| &extension.rows);
         let mut lacks = false;
+        let vnode = self.vnodes.vnode_of(row.key.token());
+        // A state is due while it has events or an intent. One that expires must become due.
+        let mut sends_entries = version.expires.is_none()
+            && version.due().is_none()
+            && self.range.entries_of.binary_search(&vnode).is_ok();
         for index in indexes {
             match value.entry(&index.definition) {
                 // Only local indexes have rows, so an entry of a global index is written in any case.
-                Ok(Some(_)) => lacks |= rows.iter().all(|row| row.index != index.id),
-                Ok(None) => {}
-                Err(_) => omitted_from.push(index.id),
+                Ok(Some(entry)) if rows.iter().all(|row| row.index != index.id) => {
+                    lacks = true;
+                    sends_entries &=
+                        !index.definition.is_local() && bytes_of_entries(listed) < BYTES_MAX;
+                    if sends_entries {
+                        listed.entries.push((
+                            index.id,
+                            entry.key,
+                            value.entry_value(&index.definition),
+                        ));
+                    } else {
+                        listed.entries.clear();
+                    }
+                }
+                Ok(_) => {}
+                Err(_) => listed.omitted_from.push(index.id),
             }
         }
         lacks
     }
+}
+
+fn bytes_of_entries(listed: &ListedKey) -> usize {
+    listed.entries.iter().map(|(_, key, value)| key.size_bytes() + value.len()).sum()
 }

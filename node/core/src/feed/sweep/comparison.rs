@@ -38,6 +38,14 @@ pub(super) struct Compared {
     pub(super) omitted: Vec<TableId>,
 }
 
+/// A key that needs a round.
+pub(super) struct Need {
+    pub(super) key: Key,
+    pub(super) task: KeyTask,
+    /// If there are any, it is enough to write these entries of global indexes (see `dates`).
+    pub(super) entries: Vec<(TableId, Key, Bytes)>,
+}
+
 impl Comparison {
     /// The comparison of lists that are to end at `until`.
     pub(super) fn new(until: Option<Bytes>) -> Self {
@@ -55,6 +63,8 @@ impl Comparison {
             held.holders += usize::from(listed.ballot == held.latest.ballot);
             if listed.ballot > held.latest.ballot {
                 *held = Held { latest: listed, holders: 1 };
+            } else if held.latest.entries.is_empty() {
+                held.latest.entries = listed.entries;
             }
             held.latest.needs_round = needs_round;
         }
@@ -66,7 +76,7 @@ impl Comparison {
         kind: SweepKind,
         table: &Table,
         record: &ClusterRecord,
-    ) -> (Compared, Vec<(Key, KeyTask)>) {
+    ) -> (Compared, Vec<Need>) {
         // Some replicas have not listed these keys yet.
         drop(self.until.as_ref().map(|until| self.keys.split_off(until)));
         let (mut tasks, mut omitted) = (Vec::new(), Vec::new());
@@ -76,7 +86,8 @@ impl Comparison {
                 record.replica_count(record.vnodes.vnode_of(key.token()), table.placement());
             let differs = holders < replicas || latest.ballot.is_none();
             let task = task_for(&latest, differs, kind, table.options.policy);
-            tasks.extend(task.map(|task| (client_key(&key), task)));
+            let entries = if differs { Vec::new() } else { latest.entries };
+            tasks.extend(task.map(|task| Need { key: client_key(&key), task, entries }));
             omitted.extend(latest.omitted_from);
         }
         (Compared { until: self.until, omitted }, tasks)

@@ -3,7 +3,7 @@
 //! 1. **Load** the progress that an earlier sweeper has stored.
 //! 2. **Fence.** All members follow the record, finish their earlier writes, and name their leftovers (see `clearance`).
 //! 3. **List.** All replicas of the next virtual nodes list their keys.
-//! 4. **Rounds** are made for the keys that need them (see `comparison`). Go to step 3.
+//! 4. **Rounds** are made for the keys that need them (see `comparison`), or only their entries are written (see `dates`). Go to step 3.
 //!
 //! If step 3 fails, the sweep pauses and goes to step 2. Each step has new numbers for its requests, so late answers find no step.
 //! Keys that keep failing in step 3 or 4 come last (see `postponement`).
@@ -14,16 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quoit_protocol::Key;
-use quoit_ring::tracking::{Sweep, SweepKind, Tracking, TrackingStep};
+use quoit_ring::tracking::{Lane, Sweep, SweepKind, Tracking, TrackingStep};
 use quoit_ring::{ClusterRecord, Epoch, NodeId, ShardId, Table, TableId, VnodeIndex, WallTime};
 use quoit_storage::layout::{token_of, vnode_range};
 
 use super::clearance::Clearance;
 use super::comparison::{Compared, Comparison};
+use super::dates::Dates;
 use super::progress::Progress;
 use super::rounds::Rounds;
 use super::send;
 use super::waits::Wait;
+use crate::messages::handshake::RULES_SINCE;
 use crate::messages::operation::Job;
 use crate::messages::sweeps::{KeyRange, Obstacle, SweepAnswer, SweepQuestion};
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone};
@@ -64,6 +66,7 @@ pub(super) struct Walk {
     step: Step,
     /// `None` until all members have answered a fence, and after a failure.
     clearance: Option<Clearance>,
+    dates: Dates,
     /// Number of virtual nodes in the next list.
     span: u32,
     /// Deadline of the next list, in milliseconds.
@@ -87,6 +90,7 @@ enum Step {
     Fencing(Asked, Clearance),
     /// With the least share of the replicas that have answered.
     Listing(Asked, Comparison, u8),
+    Dating,
     Rounds(Rounds, Compared),
     Done,
 }
@@ -117,6 +121,7 @@ impl Walk {
             is_loaded: false,
             step: Step::Paused,
             clearance: None,
+            dates: Dates::default(),
             span: SPAN_FIRST,
             list_ms: ANSWER_MS,
             wake_at: Some(now),
@@ -161,6 +166,7 @@ impl Walk {
             Step::Loading(own) => *own == number,
             Step::Fencing(asked, _) | Step::Listing(asked, ..) => asked.number == number,
             Step::Rounds(rounds, _) => rounds.awaits(number),
+            Step::Dating => self.dates.awaits(number),
             Step::Paused | Step::Done => false,
         }
     }
@@ -182,7 +188,7 @@ impl Walk {
             }
             Step::Rounds(..) if self.is_stuck_at_key(around) => self.postpone_rounds(around),
             Step::Rounds(..) => self.make_rounds(around),
-            Step::Loading(_) | Step::Done => {}
+            Step::Loading(_) | Step::Dating | Step::Done => {}
         }
     }
 
@@ -201,6 +207,13 @@ impl Walk {
         result: Result<&TaskDone, &str>,
         around: &mut Surroundings<'_, '_>,
     ) {
+        if let Step::Dating = self.step {
+            self.dates.on_answer(number, result.ok(), around);
+            if !self.dates.is_asking() {
+                self.list(around);
+            }
+            return;
+        }
         let Step::Rounds(rounds, _) = &mut self.step else {
             return self.on_loaded(result, around);
         };
@@ -275,17 +288,28 @@ impl Walk {
             last = vnode;
         }
         let Progress { sweep, began, ref from, .. } = self.progress;
-        let question = |vnodes| {
+        let own = around.turn.own();
+        let takes_entries =
+            sweep.kind == SweepKind::Indexes && around.turn.cluster.have_all_spoken(RULES_SINCE);
+        let sender_of =
+            |vnode| record.primaries(vnode, table.placement()).min_by_key(|it| *it != own);
+        let question = |node, vnodes: Vec<(VnodeIndex, _)>| {
+            let entries_of = vnodes
+                .iter()
+                .map(|(vnode, _)| *vnode)
+                .filter(|vnode| takes_entries && sender_of(*vnode) == Some(node))
+                .collect();
             SweepQuestion::List(KeyRange {
                 table: table.id,
                 sweep,
                 began,
                 vnodes,
                 from: from.clone(),
+                entries_of,
             })
         };
         match around
-            .ask_members(shares.into_iter().map(|(node, it)| (node, question(it))).collect())
+            .ask_members(shares.into_iter().map(|(node, it)| (node, question(node, it))).collect())
         {
             Ok(asked) => {
                 self.wake_at = Some(asked.at.plus_ms(self.list_ms));
@@ -346,17 +370,24 @@ impl Walk {
             Step::Listing(asked, comparison, share_percent) => {
                 let kind = self.progress.sweep.kind;
                 let (compared, tasks) = comparison.conclude(kind, around.table, around.record);
+                self.dates.renew(&tasks, asked.at, around);
+                if self.dates.is_asking() {
+                    self.step = Step::Dating;
+                    return;
+                }
                 let is_quick = around.turn.instant().ms_since(asked.at) < QUICK_LIST_MS;
                 self.adapt_span(&compared, is_quick, around.record);
                 let awaits_trims = matches!(kind, SweepKind::Indexes | SweepKind::Drain);
                 let width = TASKS_PER_PERCENT * usize::from(share_percent.clamp(1, 100));
                 let width = width
                     .div_ceil(self.shard.count().get() / around.turn.cluster.shard().count().get());
-                self.step = Step::Rounds(Rounds::new(tasks, awaits_trims, width), compared);
+                let date_of = |key: &Key| self.dates.of(around.lane_of(key));
+                self.step =
+                    Step::Rounds(Rounds::new(tasks, date_of, awaits_trims, width), compared);
                 self.note_advance(around);
                 self.make_rounds(around);
             }
-            Step::Paused | Step::Loading(_) | Step::Rounds(..) | Step::Done => {}
+            Step::Paused | Step::Loading(_) | Step::Rounds(..) | Step::Dating | Step::Done => {}
         }
     }
 
@@ -434,6 +465,10 @@ impl<'a, 'turn> Surroundings<'a, 'turn> {
         let record = turn.cluster.consensus.current()?;
         let table = record.table_by_id(table)?;
         Some(Self { record, table, tracking: table.tracking.as_deref()?, turn, pacing, number })
+    }
+
+    pub(super) fn lane_of(&self, key: &Key) -> Lane {
+        self.tracking.lanes.lane_of(self.record.token(&key.partition))
     }
 
     /// Gives a task to the coordinator of a key, and returns its number.

@@ -9,6 +9,7 @@ use super::*;
 /// Each kind of question and answer, with its encoding.
 fn encodings() -> [(PeerMessage, &'static [u8]); 5] {
     let range = KeyRange {
+        entries_of: Vec::new(),
         table: TableId(1),
         sweep: Sweep { kind: SweepKind::Drain, since: Epoch(2) },
         began: Epoch(3),
@@ -16,6 +17,7 @@ fn encodings() -> [(PeerMessage, &'static [u8]); 5] {
         from: Bytes::from_static(b"f"),
     };
     let key = ListedKey {
+        entries: Vec::new(),
         key: Bytes::from_static(b"k"),
         ballot: Some(WireDot(HybridTime(5), 7)),
         needs_round: true,

@@ -1,5 +1,6 @@
 //! Feeds and indexes that are turned on and off while their table has data.
 
+mod backfill;
 mod losses;
 mod placements;
 
