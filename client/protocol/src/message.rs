@@ -200,8 +200,28 @@ macro_rules! messages {
 
 /// Appends a message's body as a frame.
 pub fn put_message(buffer: &mut BytesMut, kind: u8, request: u64, body: &impl Serialize) {
-    put_frame(buffer, kind, request, |writer| rmp_serde::encode::write(writer, body))
-        .expect("plain data always encodes into memory");
+    put_frame(buffer, kind, request, |writer| {
+        rmp_serde::encode::write(&mut Roomy(writer.get_mut()), body)
+    })
+    .expect("plain data always encodes into memory");
+}
+
+/// A buffer that leaves room whenever it grows. Otherwise the fields behind a large value would make it grow again, and move the value.
+struct Roomy<'a>(&'a mut BytesMut);
+
+impl std::io::Write for Roomy<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        if bytes.len() > self.0.capacity() - self.0.len() {
+            self.0.reserve(bytes.len() + bytes.len() / 64);
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Why a frame is not a valid message. Close the connection.
