@@ -3,7 +3,9 @@
 //! `quoit-storage-files` implements it for real files. [`crate::twin`] has a disk in memory whose crashes, damage and
 //! lack of space come from a seed. Paths are relative to the disk's root, with `/` between names.
 
+use std::borrow::Cow;
 use std::io;
+use std::path::PathBuf;
 
 /// A directory tree with files. Cheap to share; every call may fail.
 pub trait Disk: Send + Sync {
@@ -33,6 +35,11 @@ pub trait Disk: Send + Sync {
     /// The space that files may still take, in bytes; `None` if it is unknown or unlimited. Others may take it at any
     /// moment.
     fn free_bytes(&self) -> Option<u64>;
+
+    /// The path of a file for others, who may give it a second name; `None` if the disk is no file system.
+    fn full_path(&self, _path: &str) -> Option<PathBuf> {
+        None
+    }
 }
 
 /// An open file. Offsets and lengths are in bytes.
@@ -59,6 +66,11 @@ pub trait DiskFile: Send {
         self.write_all_at(bytes, offset)
     }
 
+    /// As [`DiskFile::append_at`], with these slices one after the other.
+    fn append_slices_at(&mut self, slices: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.append_at(&joined(slices), offset)
+    }
+
     /// As [`DiskFile::append_at`], with `length` zeros.
     fn append_zeros(&mut self, length: usize, offset: u64) -> io::Result<()> {
         self.append_at(&vec![0; length], offset)
@@ -76,6 +88,11 @@ pub trait DiskFile: Send {
 /// Whether an error means that the disk is full, and not that it has failed.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+/// The bytes of some slices, one after the other.
+pub(crate) fn joined<'a>(slices: &[&'a [u8]]) -> Cow<'a, [u8]> {
+    if let [only] = slices { Cow::Borrowed(only) } else { Cow::Owned(slices.concat()) }
 }
 
 /// Removes a file, if it exists.

@@ -9,6 +9,8 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use quoit_ring::TableId;
@@ -40,6 +42,29 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
+/// The length above which the log and the memtable share the bytes of a value with its sender, instead of copying them.
+pub const COPIED_BYTES_MAX: usize = 64 << 10;
+
+/// A durable segment of the log that consists of large values.
+#[derive(Debug, Clone)]
+pub struct ValueFile {
+    /// Where the file is, until its values are flushed.
+    pub path: PathBuf,
+    /// The length of its content. The tables may cut off the rest.
+    pub bytes: u64,
+    /// The xxh3-128 of the content.
+    pub checksum: u128,
+    /// The offset of each value, and the same bytes in memory that were inserted.
+    pub values: Vec<(u64, Bytes)>,
+}
+
+impl ValueFile {
+    /// Whether values of this size waste little enough of a file: at most a sixteenth.
+    pub fn is_dense(value_bytes: u64, file_bytes: u64) -> bool {
+        value_bytes >= file_bytes - file_bytes / 16
+    }
+}
+
 /// The entries that a scan needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope<'a> {
@@ -47,13 +72,16 @@ pub enum Scope<'a> {
     All,
     /// The entries of these tables, which ascend. The scan may visit other entries too, also outdated ones.
     Tables(&'a [TableId]),
+    /// The entries that were inserted last, as far as they are still apart from the others: the memtables, and runs up to about the size of all
+    /// divided by this number. Some may be outdated.
+    Newest(u16),
 }
 
 impl Scope<'_> {
     /// Whether the scan needs the entry with this key.
     pub fn has(self, key: &[u8]) -> bool {
         match self {
-            Self::All => true,
+            Self::All | Self::Newest(_) => true,
             Self::Tables(ids) => table_of(key).is_some_and(|id| ids.binary_search(&id).is_ok()),
         }
     }
@@ -126,6 +154,15 @@ pub trait Engine: Send + Sync {
     fn get_in_memory(&self, _key: &[u8]) -> Option<Option<Bytes>> {
         None
     }
+
+    /// Some bytes of an out-of-line value, and the checksum that a client would compute for all of it. `None` if they cannot be read and
+    /// verified without the rest: use [`Engine::get`] then.
+    fn get_part(&self, _key: &[u8], _bytes: Range<usize>) -> Option<(Bytes, u64)> {
+        None
+    }
+
+    /// Names a file with values of the present memtable. Its flush may keep the file instead of writing them again.
+    fn offer(&self, _file: ValueFile) {}
 
     /// Announces the next gets of this thread, which are then faster. Changes nothing, and never waits for the disk.
     fn prefetch(&self, _keys: &[&[u8]]) {}

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use quoit_ring::TableId;
 
-pub use self::blobs::{BLOB_VALUE_BYTES_MAX, BlobShares, ListedBlob, Pointer};
+pub use self::blobs::{BLOB_VALUE_BYTES_MAX, BlobShares, ListedBlob, PAGE_BYTES, Pointer};
 pub use self::border::{Border, KeyRange, RING, overlap};
 pub use self::encoding::ListError;
 pub use self::family::{BASE, Family, ListedFile, Piece, Run, outside};
@@ -40,6 +40,8 @@ pub struct FileList {
     families: BTreeMap<FamilyId, Family>,
     /// Blob files belong to no family, because a separation moves only their pointers.
     blobs: Arc<BTreeMap<u64, ListedBlob>>,
+    /// Whether all blob files are from a release whose pointers had no pages. It can still read them.
+    has_only_old_blobs: bool,
 }
 
 /// The name of a family.
@@ -67,6 +69,7 @@ impl FileList {
             masked: Sequence(0),
             families,
             blobs: Arc::default(),
+            has_only_old_blobs: false,
         }
     }
 
@@ -94,7 +97,7 @@ impl FileList {
     /// Whether a scan needs a family.
     pub fn is_needed(&self, id: FamilyId, scope: Scope<'_>) -> bool {
         match (scope, id) {
-            (Scope::All, _) => true,
+            (Scope::All | Scope::Newest(_), _) => true,
             (Scope::Tables(tables), FamilyId::Table(table)) => tables.contains(&table),
             (Scope::Tables(tables), FamilyId::Shared) => {
                 tables.iter().any(|table| !self.is_separate(*table))
@@ -126,7 +129,9 @@ impl FileList {
 
     /// Adds blob files, and then removes all blob files into which no table file points.
     pub fn update_blobs(&mut self, added: impl IntoIterator<Item = (u64, ListedBlob)>) {
+        let count = self.blobs.len();
         Arc::make_mut(&mut self.blobs).extend(added);
+        self.has_only_old_blobs &= self.blobs.len() == count;
         if !self.blobs.is_empty() {
             let used = self.files().into_values().flat_map(|file| file.blobs.by_number().keys());
             let used: BTreeSet<u64> = used.copied().collect();

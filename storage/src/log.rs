@@ -50,7 +50,7 @@
 //!   recovery ignores the rest.
 //! - A new segment begins only after everything before it is synced. So only the last segment can have a torn tail.
 //! - The length of a segment is in its header. A segment is longer than usual if a batch needs that, and shorter if the
-//!   disk is nearly full.
+//!   disk is nearly full. A closed segment of large values may be cut behind its last record (`values`).
 //! - The space of an old segment is overwritten only after the removal of its name is durable.
 //! - After a failed write or sync nothing more is acknowledged: [`LogError::Poisoned`].
 //! - Records that recovery delivers are durable once [`Log::open`] has returned. Those above the watermark are written
@@ -60,8 +60,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::disk::{Disk, DiskFile, is_full};
-use crate::engine::Sequence;
+use bytes::Bytes;
+
+use crate::disk::{Disk, DiskFile, is_full, joined};
+use crate::engine::{Sequence, ValueFile};
 
 mod open;
 mod reader;
@@ -70,6 +72,7 @@ mod recovery;
 mod report;
 mod segment;
 mod space;
+mod values;
 mod watermark;
 
 #[cfg(test)]
@@ -199,6 +202,8 @@ pub struct Log {
     synced: u64,
     watermark: watermark::Writer,
     buffer: Vec<u8>,
+    contents: Option<Box<values::Contents>>,
+    value_files: Vec<ValueFile>,
     /// A batch that found no space may have left a part after `end`. The next batch goes to a new segment.
     is_spoiled: bool,
     poisoned: bool,
@@ -237,6 +242,14 @@ impl Log {
         &mut self,
         payloads: impl IntoIterator<Item = P>,
     ) -> Result<Sequence, LogError> {
+        self.append_with_values(payloads.into_iter().map(|payload| (payload, None)))
+    }
+
+    /// Like [`Log::append`], but a payload may go on with a large value, which is not copied.
+    pub fn append_with_values<'a, P: AsRef<[u8]>>(
+        &mut self,
+        payloads: impl IntoIterator<Item = (P, Option<&'a Bytes>)>,
+    ) -> Result<Sequence, LogError> {
         if self.poisoned {
             return Err(LogError::Poisoned);
         }
@@ -249,30 +262,37 @@ impl Log {
         appended
     }
 
-    fn append_through<P: AsRef<[u8]>>(
+    fn append_through<'a, P: AsRef<[u8]>>(
         &mut self,
         buffer: &mut Vec<u8>,
-        payloads: impl IntoIterator<Item = P>,
+        payloads: impl IntoIterator<Item = (P, Option<&'a Bytes>)>,
     ) -> Result<Sequence, LogError> {
-        for payload in payloads {
-            let payload = payload.as_ref();
-            if payload.len() > PAYLOAD_BYTES_MAX {
-                let bytes = payload.len();
+        let mut values = Vec::new();
+        for (head, value) in payloads {
+            let rest = value.map_or(&[][..], |value| value);
+            let bytes = head.as_ref().len() + rest.len();
+            if bytes > PAYLOAD_BYTES_MAX {
                 return Err(LogError::TooLarge { bytes });
             }
-            record::push_unsealed(buffer, payload, self.seed);
+            record::push_unsealed(buffer, head.as_ref(), rest, self.seed);
+            values.extend(value.map(|value| (buffer.len(), value)));
         }
         if buffer.is_empty() {
             return Ok(Sequence(self.last));
         }
-        if self.is_spoiled || buffer.len() as u64 > self.header.length - self.end {
-            self.roll(buffer.len() as u64)?;
+        let bytes = values.iter().fold(buffer.len(), |sum, (_, value)| sum + value.len()) as u64;
+        if self.is_spoiled || bytes > self.header.length - self.end {
+            self.roll(bytes)?;
         }
-        self.usage.on_batch(buffer.len() as u64);
+        if !values.is_empty() {
+            self.expect_values();
+        }
+        self.usage.on_batch(bytes);
         let (last, chain) = record::seal(buffer, self.last, self.synced, self.chain, self.seed);
+        let slices = record::interleave(buffer, &values);
         let written = match self.syncs_each_batch {
-            true => self.file.append_at(buffer, self.end),
-            false => self.file.write_all_at(buffer, self.end),
+            true => self.file.append_slices_at(&slices, self.end),
+            false => self.file.write_all_at(&joined(&slices), self.end),
         };
         if let Err(error) = written {
             if is_full(&error) {
@@ -283,7 +303,8 @@ impl Log {
             }
             self.poison_on_error("write", Err(error))?;
         }
-        self.set_end(self.end + buffer.len() as u64);
+        self.note_contents(&slices, &values);
+        self.set_end(self.end + bytes);
         self.last = last;
         self.chain = chain;
         Ok(Sequence(last))
@@ -425,14 +446,22 @@ impl Log {
                 self.poison_on_error("begin a segment after", Err(error))?;
             }
         }
+        let had_values = self.close_contents();
         if unused {
             self.segments.pop();
         }
-        self.segments.push(Segment { first: header.first, length: header.length });
+        self.segments.push(Segment {
+            first: header.first,
+            length: header.length,
+            is_shared: false,
+        });
         self.set_end(SEGMENT_HEADER_BYTES as u64);
         self.chain = header.chain;
         self.header = header;
         self.is_spoiled = false;
+        if had_values {
+            self.expect_values();
+        }
         self.reserve_spare();
         Ok(())
     }

@@ -95,6 +95,14 @@ pub(crate) fn reading_order(tally: &Tally, rotation: u64, turn: &Turn<'_>) -> Ve
     order
 }
 
+/// Whether a key is to be rebuilt at a primary whose refusal the tally has. Always if the request has no primary to spare.
+fn deserves_rebuild(tally: &Tally, turn: &mut Turn<'_>) -> bool {
+    let reachable = tally.primaries().filter(|node| turn.cluster.is_reachable(*node)).count();
+    !tally.can_be_reached()
+        || reachable <= tally.required()
+        || turn.outbox.admit_optional_rebuild(turn.now.instant)
+}
+
 /// The values that are live at the time `at`, as a client gets them. `values` contains the out-of-line values.
 pub fn live_siblings(
     versions: &[Version],

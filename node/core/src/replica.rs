@@ -212,7 +212,11 @@ pub fn admit(
         ReplicaRequest::Read(read) => Ok(StorageRequest::Read {
             key: stored_key(record, head, &read.key)?,
             placement,
-            values: read.with_values.then(|| Portion { after: read.after.map(dot), bytes_max }),
+            values: read.with_values.then(|| Portion {
+                after: read.after.map(dot),
+                bytes_max,
+                part: read.part,
+            }),
         }),
         ReplicaRequest::Merge(merge) => match merge.stands_in_for {
             Some(_) if may_depart(record, own) => Err(Refusal::WrongConfiguration),

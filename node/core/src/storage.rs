@@ -456,8 +456,8 @@ pub enum StorageAnswer {
     Nodes(Option<Vec<u64>>),
     /// Indices of the nodes whose hashes differ; `None` if the tree has no such nodes.
     NodesCompared(Option<Vec<u32>>),
-    /// Leaves with their latest changes, and whether earlier changes were left out.
-    Changes(Vec<LeafChanges>, bool),
+    /// Leaves with their latest changes, whether earlier changes were left out, and whether the store is deep.
+    Changes(Vec<LeafChanges>, bool, bool),
     /// The keys of the range and their digests.
     Surveyed(Survey),
     /// The differences in the range.

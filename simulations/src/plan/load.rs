@@ -78,6 +78,8 @@ pub(super) fn enlarge_values(schedule: &mut Schedule) {
 pub(super) fn crowd_vnodes(schedule: &mut Schedule, length_ms: u64) {
     const KEYS: u64 = 4_500;
     schedule.vnodes = 2;
+    // The journals then forget most writes, so that repairs search the newest runs.
+    schedule.rarities.memory_bytes_max = schedule.rarities.memory_bytes_max.min(8_000);
     for key in 0..KEYS {
         schedule.plan(length_ms * key / KEYS, key, (0, 10_000 + key), Action::Put);
     }

@@ -177,6 +177,10 @@ impl Disk for FileDisk {
         File::open(self.inside(directory)?)?.sync_all()
     }
 
+    fn full_path(&self, path: &str) -> Option<PathBuf> {
+        self.file(path).ok()
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         free_bytes(&File::open(&self.root).ok()?)
     }
@@ -252,7 +256,11 @@ impl DiskFile for OpenFile {
     }
 
     fn append_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.direct.append(&self.file, bytes, offset)
+        self.append_slices_at(&[bytes], offset)
+    }
+
+    fn append_slices_at(&mut self, slices: &[&[u8]], offset: u64) -> io::Result<()> {
+        self.direct.append(&self.file, slices, offset)
     }
 
     fn append_zeros(&mut self, length: usize, offset: u64) -> io::Result<()> {

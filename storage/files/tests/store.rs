@@ -2,6 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test stops where it fails")]
 
+#[path = "store/large_values.rs"]
+mod large_values;
+
 use std::path::Path;
 use std::sync::Arc;
 

@@ -14,7 +14,8 @@
 //! border: u32 length | key; or 2^32 - 1 for the end
 //! ```
 //!
-//! Only format 2 has the parts in brackets. A list in which they would all be empty has format 1.
+//! A list in which the parts in brackets would all be empty lacks them, and has format 1. Formats 2 and 3 are alike, but only the files of
+//! format 3 may have [pointers](super::Pointer) with pages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ use crate::engine::Sequence;
 
 const MAGIC: &[u8; 7] = b"QTFILES";
 const FORMAT_WITHOUT_BLOBS: u8 = 1;
-const FORMAT: u8 = 2;
+const FORMAT_WITHOUT_PAGES: u8 = 2;
+const FORMAT: u8 = 3;
 const END: u32 = u32::MAX;
 /// No counter of a real list reaches this. Below it, no computation with a counter overflows.
 const COUNTER_LIMIT: u64 = 1 << 60;
@@ -63,7 +65,7 @@ impl FileList {
                 put_family(family, format, &mut out);
             }
         }
-        if format == FORMAT {
+        if format != FORMAT_WITHOUT_BLOBS {
             out.put_u32_le(self.blobs.len() as u32);
             for (number, blob) in self.blobs() {
                 out.put_u64_le(*number);
@@ -83,7 +85,7 @@ impl FileList {
         let (content, checksum) = bytes.split_last_chunk().ok_or(ListError::Damaged)?;
         let is_intact = xxh3_64(content) == u64::from_le_bytes(*checksum);
         match content.strip_prefix(MAGIC).filter(|_| is_intact) {
-            Some([format @ (FORMAT_WITHOUT_BLOBS | FORMAT), input @ ..]) => {
+            Some([format @ FORMAT_WITHOUT_BLOBS..=FORMAT, input @ ..]) => {
                 take_list(input, *format).ok_or(ListError::Damaged)
             }
             Some([format, ..]) if *format > FORMAT => Err(ListError::Newer(*format)),
@@ -94,7 +96,13 @@ impl FileList {
     fn format(&self) -> u8 {
         let mut pieces = self.families.values().flat_map(Family::pieces);
         let has_shares = pieces.any(|piece| !piece.file.blobs.by_number().is_empty());
-        if has_shares || !self.blobs.is_empty() { FORMAT } else { FORMAT_WITHOUT_BLOBS }
+        if !has_shares && self.blobs.is_empty() {
+            FORMAT_WITHOUT_BLOBS
+        } else if self.has_only_old_blobs {
+            FORMAT_WITHOUT_PAGES
+        } else {
+            FORMAT
+        }
     }
 }
 
@@ -108,7 +116,7 @@ fn put_family(family: &Family, format: u8, out: &mut Vec<u8>) {
         out.put_u64_le(file.bytes);
         out.put_u64_le(file.block_bytes);
         put_borders([&file.first, &file.last], out);
-        if format == FORMAT {
+        if format != FORMAT_WITHOUT_BLOBS {
             out.put_u32_le(file.blobs.by_number().len() as u32);
             for (number, bytes) in file.blobs.by_number() {
                 out.put_u64_le(*number);
@@ -150,8 +158,14 @@ fn take_list(mut input: &[u8], format: u8) -> Option<FileList> {
         let checksum = input.try_get_u128_le().ok()?;
         Some(ListedBlob { checksum, bytes: take_below(input, BYTES_LIMIT)? })
     })?);
-    let list =
-        FileList { generation, sequence, masked, families: families.into_iter().collect(), blobs };
+    let list = FileList {
+        generation,
+        sequence,
+        masked,
+        families: families.into_iter().collect(),
+        blobs,
+        has_only_old_blobs: format == FORMAT_WITHOUT_PAGES,
+    };
     let are_numbers_unique = list.checksums().len() == file_count + list.blobs.len();
     (input.is_empty() && is_ascending && are_numbers_unique && list.format() == format)
         .then_some(list)

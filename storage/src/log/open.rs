@@ -66,6 +66,8 @@ pub(super) fn open(
         synced: last,
         watermark,
         buffer: Vec::new(),
+        contents: None,
+        value_files: Vec::new(),
         is_spoiled: false,
         poisoned: false,
         reserves_spare: true,
@@ -161,7 +163,11 @@ fn begin_new_segment(
             return Err(LogError::io("begin", &segment::path_of(header.first))(error));
         }
     };
-    recovered.segments.push(Segment { first: header.first, length: header.length });
+    recovered.segments.push(Segment {
+        first: header.first,
+        length: header.length,
+        is_shared: false,
+    });
     recovered.sequence = header.first - 1;
     recovered.chain = header.chain;
     Ok((file, header, SEGMENT_HEADER_BYTES as u64))

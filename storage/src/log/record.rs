@@ -1,5 +1,7 @@
 //! Encoding of the log's records. The module `log` has the layout.
 
+use bytes::Bytes;
+
 /// Bytes before a record's payload.
 pub(super) const RECORD_HEADER_BYTES: usize = 36;
 
@@ -60,16 +62,23 @@ pub(super) fn seed_of(identity: u64) -> u32 {
     crc32c::crc32c(&identity.to_le_bytes())
 }
 
-/// Adds a record to a buffer, without its sequence and its chain values: see [`seal`].
-pub(super) fn push_unsealed(buffer: &mut Vec<u8>, payload: &[u8], seed: u32) {
-    assert!(payload.len() <= PAYLOAD_BYTES_MAX, "checked by the caller");
+/// Adds a record to a buffer, without its sequence and its chain values: see [`seal`]. The payload is `head` and then `value`, which
+/// stays out of the buffer.
+pub(super) fn push_unsealed(buffer: &mut Vec<u8>, head: &[u8], value: &[u8], seed: u32) {
+    let length = head.len() + value.len();
+    let mut checksum = crc32c::crc32c_append(seed, head);
+    if !value.is_empty() {
+        checksum = crc32c::crc32c_append(checksum, value);
+    }
+    assert!(length <= PAYLOAD_BYTES_MAX, "checked by the caller");
     buffer.extend_from_slice(&MARK);
     buffer.extend_from_slice(&[VERSION, 0]);
-    buffer.extend_from_slice(&(payload.len() as u32).to_le_bytes());
-    buffer.extend_from_slice(&[0; 16]);
-    buffer.extend_from_slice(&crc32c::crc32c_append(seed, payload).to_le_bytes());
+    buffer.extend_from_slice(&(length as u32).to_le_bytes());
+    // Until the seal, the place of the sequence says where the next record begins.
+    buffer.extend_from_slice(&(head.len() as u128).to_le_bytes());
+    buffer.extend_from_slice(&checksum.to_le_bytes());
     buffer.extend_from_slice(&[0; 8]);
-    buffer.extend_from_slice(payload);
+    buffer.extend_from_slice(head);
 }
 
 /// Gives the records in a buffer their sequences, from `last` + 1, and chains them to `chain`. Returns the last
@@ -84,16 +93,28 @@ pub(super) fn seal(
     let mut at = 0;
     while at < buffer.len() {
         let header = &mut buffer[at..at + RECORD_HEADER_BYTES];
+        at += RECORD_HEADER_BYTES + u32_at(header, 8) as usize;
         last += 1;
         header[8..16].copy_from_slice(&last.to_le_bytes());
         header[16..24].copy_from_slice(&synced.to_le_bytes());
         header[28..32].copy_from_slice(&chain.to_le_bytes());
         chain = crc32c::crc32c_append(seed, &header[..32]);
         header[32..36].copy_from_slice(&chain.to_le_bytes());
-        at += RECORD_HEADER_BYTES + u32_at(header, 4) as usize;
     }
     assert_eq!(at, buffer.len(), "the buffer holds whole records");
     (last, chain)
+}
+
+/// The bytes of a batch in their order: those of the buffer, and the values that belong at some of its positions.
+pub(super) fn interleave<'a>(buffer: &'a [u8], values: &[(usize, &'a Bytes)]) -> Vec<&'a [u8]> {
+    let mut slices = Vec::with_capacity(2 * values.len() + 1);
+    let mut from = 0;
+    for &(at, value) in values {
+        slices.extend([&buffer[from..at], value]);
+        from = at;
+    }
+    slices.push(&buffer[from..]);
+    slices
 }
 
 /// Reads a little-endian number. The caller has checked the length.

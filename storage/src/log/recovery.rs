@@ -100,7 +100,11 @@ pub(super) fn recover(
         let next = segments.get(index + 1);
         scan.read_segment(&segments[index], next)?;
     }
-    let segments = segments.iter().map(|file| Segment { first: file.first, length: file.length });
+    let segments = segments.iter().map(|file| Segment {
+        first: file.first,
+        length: file.length,
+        is_shared: file.header.is_none_or(|header| header.length != file.length),
+    });
     Ok(scan.finish(segments.collect(), identity))
 }
 

@@ -73,6 +73,8 @@ pub(super) struct SegmentHeader {
 pub(super) struct Segment {
     pub(super) first: u64,
     pub(super) length: u64,
+    /// The file may be a blob file too (see `values`), so it must never be overwritten.
+    pub(super) is_shared: bool,
 }
 
 /// Why a segment was not created.
@@ -256,7 +258,10 @@ pub(super) fn drop_name(
 ) -> io::Result<()> {
     let path = path_of(segment.first);
     // On a full disk a rename may fail, but a removal works.
-    if spare_bytes == Some(segment.length) && disk.rename(&path, DROPPED).is_ok() {
+    if spare_bytes == Some(segment.length)
+        && !segment.is_shared
+        && disk.rename(&path, DROPPED).is_ok()
+    {
         return Ok(());
     }
     remove_if_there(disk, &path)

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use super::segment::{self, CreateError, SHORT_SEGMENT_BYTES, SegmentHeader};
 use super::{Log, LogError};
 use crate::disk::DiskFile;
@@ -17,16 +19,16 @@ impl Log {
 
     /// Like [`Log::append`], but may take space of the reserve. For a short record that frees space.
     pub fn append_urgently(&mut self, payload: &[u8]) -> Result<Sequence, LogError> {
-        self.append_all_urgently([payload])
+        self.append_all_urgently([(payload, None)])
     }
 
     /// Like [`Log::append_urgently`], for a batch.
     pub fn append_all_urgently<'a>(
         &mut self,
-        payloads: impl IntoIterator<Item = &'a [u8]>,
+        payloads: impl IntoIterator<Item = (&'a [u8], Option<&'a Bytes>)>,
     ) -> Result<Sequence, LogError> {
         self.is_urgent = true;
-        let appended = self.append(payloads);
+        let appended = self.append_with_values(payloads);
         self.is_urgent = false;
         appended
     }

@@ -13,7 +13,7 @@ use super::trust::Trust;
 use super::{Reader, Writer};
 use crate::codec;
 use crate::digest::{item_digest, leaves_of, mark_digest};
-use crate::engine::Visit;
+use crate::engine::{Direction, Scope, Visit};
 use crate::journal::LeafChanges;
 use crate::layout::{StoredKey, end_of_keys};
 use crate::stored::Stored;
@@ -22,6 +22,9 @@ use crate::version::OutOfLineValue;
 
 /// Maximum number of entries that a step reads.
 const ENTRIES_MAX: usize = 16_384;
+/// The least number of keys in a deep store, and its least size in memtables.
+const DEEP_KEYS_MIN: u64 = 2_048;
+const DEEP_MEMTABLES_MIN: u64 = 8;
 
 /// The root of a virtual node's Merkle tree, for one placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,8 @@ pub struct Range {
     pub to: Option<Bytes>,
     /// If there are any, only the keys of these ascending parts belong to the range.
     pub parts: Vec<KeySpan>,
+    /// If set, only the keys of [`Scope::Newest`] belong to the range, and rows have only their keys. The result then proves nothing.
+    pub newest: Option<u16>,
 }
 
 /// The bytes of a first key (included), and an end (excluded).
@@ -195,6 +200,14 @@ impl Writer {
         let digests =
             leaves.iter().map(|it| self.digests.leaf(search.placement, *it, search.floor));
         (digests.zip(changes).collect(), has_more)
+    }
+
+    /// Whether the store is so large that its newest runs are much cheaper to read than all.
+    pub fn is_deep(&self) -> bool {
+        let tables = self.digests.tables().values();
+        tables.clone().map(|it| it.live).sum::<u64>() >= DEEP_KEYS_MIN
+            && tables.map(|it| it.bytes).sum::<u64>() / DEEP_MEMTABLES_MIN
+                >= self.options.memory_bytes_max
     }
 
     /// Remembers more changes of a virtual node than of others, because it is being moved.
@@ -361,19 +374,25 @@ impl Reader {
         for (from, to) in if range.parts.is_empty() { &whole } else { &range.parts[..] } {
             let (from, to) = (from.max(&range.from), to.iter().chain(&range.to).min());
             let mut last = from.clone();
-            self.read_span(from, to, &mut |entry| {
-                let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error)) else {
-                    has_failed = true;
-                    return false;
-                };
-                entries += 1;
-                last.clone_from(&bytes);
-                let entry = Entry::open(bytes.clone(), &sealed, range);
-                if entries > ENTRIES_MAX || entry.is_some_and(|entry| !visit(entry)) {
-                    until = Some(bytes);
-                }
-                until.is_none()
-            });
+            self.read_span(
+                range.newest.map_or(Scope::All, Scope::Newest),
+                from,
+                to,
+                &mut |entry| {
+                    let Ok((bytes, sealed)) = entry.map_err(|error| self.note_damage(&error))
+                    else {
+                        has_failed = true;
+                        return false;
+                    };
+                    entries += 1;
+                    last.clone_from(&bytes);
+                    let entry = Entry::open(bytes.clone(), &sealed, range);
+                    if entries > ENTRIES_MAX || entry.is_some_and(|entry| !visit(entry)) {
+                        until = Some(bytes);
+                    }
+                    until.is_none()
+                },
+            );
             if has_failed {
                 until = after_damage(&last).filter(|it| range.to.as_ref().is_none_or(|to| it < to));
             }
@@ -385,9 +404,15 @@ impl Reader {
     }
 
     /// A scan reads a block of each run. So the span of a single key is read by a get, which has the filters.
-    fn read_span(&self, from: &Bytes, to: Option<&Bytes>, visit: &mut Visit<'_>) {
+    fn read_span(&self, scope: Scope<'_>, from: &Bytes, to: Option<&Bytes>, visit: &mut Visit<'_>) {
         if to.is_none_or(|to| to.strip_suffix(&[0]) != Some(from)) {
-            self.engine.scan(from, end_of_keys(to.map(|to| &to[..])), visit);
+            self.engine.scan_in(
+                scope,
+                Direction::Ascending,
+                from,
+                end_of_keys(to.map(|to| &to[..])),
+                visit,
+            );
         } else if let Some(value) = self.engine.get(from).transpose() {
             visit(value.map(|value| (from.clone(), value)));
         }
@@ -466,8 +491,8 @@ impl Entry {
         let held = HeldItem {
             digest: item_digest(&key, &set, range.floor) ^ mark,
             is_complete: !standing.incomplete,
-            bytes: codec::whole_bytes(&set),
-            set: encoded,
+            bytes: range.newest.map_or_else(|| codec::whole_bytes(&set), |_| 0),
+            set: if range.newest.is_some() { Bytes::new() } else { encoded },
         };
         Some(Self { key, held: Some(held) })
     }

@@ -47,7 +47,9 @@ impl Writer {
     /// Whether a batch may take the space that the log leaves free for a flush. Without room, a batch has only what deletions need
     /// (see `room`), and they may be the only way to a flush. They leave a short segment's space for the purge that follows.
     pub(super) fn may_use_reserve(&self, batch: &Batch) -> bool {
-        let bytes: u64 = batch.entries.iter().map(|entry| entry.record.len() as u64).sum();
+        let parts =
+            batch.entries.iter().flat_map(|entry| [Some(&entry.record), entry.large_value()]);
+        let bytes: u64 = parts.flatten().map(|part| part.len() as u64).sum();
         let fits = |free: u64| free >= bytes + 2 * SHORT_SEGMENT_BYTES;
         !self.has_room() && (bytes == 0 || self.disk.free_bytes().is_some_and(fits))
     }

@@ -23,7 +23,7 @@ use super::writer::{BatchEntry, Writer};
 use super::{Change, Mutation, MutationOutcome};
 use crate::codec;
 use crate::digest;
-use crate::engine::{EngineError, Pressure};
+use crate::engine::{COPIED_BYTES_MAX, EngineError, Pressure};
 use crate::journal::Note;
 use crate::layout::StoredKey;
 use crate::stored::{Era, Flag, Standing};
@@ -523,9 +523,10 @@ impl Writer {
     /// Adds an entry to the batch that is no key's set: an out-of-line value, a derived entry, a hint, or data that is kept for another
     /// node. `None` removes it.
     pub(super) fn put_value(&mut self, at: StoredKey, placement: Placement, value: Option<Bytes>) {
-        let record = value_record(&at, placement, value.as_ref());
-        // The tables get a slice of the record, so the value is in memory once.
-        let value = value.map(|value| record.slice(record.len() - value.len()..));
+        // A record is the same before its value, however long that is.
+        let is_large = value.as_ref().is_some_and(|it| it.len() > COPIED_BYTES_MAX);
+        let copied = if is_large { Some(Bytes::new()) } else { value.clone() };
+        let record = value_record(&at, placement, copied.as_ref());
         if at.is_out_of_line() && !at.is_for_others() {
             self.batch.values.insert(at.clone(), value.clone());
         }

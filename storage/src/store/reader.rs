@@ -3,6 +3,7 @@
 //! The writer may commit between any two accesses of a reader. `trust` says how a read copes with that, and
 //! `tests::interleavings` tries every function of [`Reader`] this way: add new functions there.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,7 +20,7 @@ use crate::digest::TableFigures;
 use crate::engine::{Direction, Engine, EngineError, EngineSize};
 use crate::layout::{StoredKey, token_of};
 use crate::stored::{Era, Stored};
-use crate::version::{Dot, OutOfLineValue, Version};
+use crate::version::{Content, Dot, OutOfLineValue, SiblingSet, Version};
 
 /// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,11 +57,20 @@ pub struct Portion {
     pub after: Option<Dot>,
     /// Maximum size of the set and its values. The first value is returned even if it is larger.
     pub bytes_max: usize,
+    /// If the set is one out-of-line value, only its bytes from the first position to the second one are returned, provided that
+    /// the tables can read them alone. Otherwise the whole value is, so that a quota counts what was read.
+    pub part: Option<(u32, u32)>,
 }
 
 impl Portion {
     /// All values.
-    pub const ALL: Self = Self { after: None, bytes_max: usize::MAX };
+    pub const ALL: Self = Self { after: None, bytes_max: usize::MAX, part: None };
+
+    fn part_of(self, set: &SiblingSet) -> Option<Range<usize>> {
+        let part = self.part.map(|(from, to)| from as usize..to as usize)?;
+        let has_it = matches!(set.versions(), [only] if part.end <= only.content.value_bytes());
+        (has_it && !part.is_empty()).then_some(part)
+    }
 }
 
 /// The range of keys that a page is taken from, and the end at which the page begins.
@@ -257,9 +267,24 @@ impl Reader {
         encoded: &Bytes,
         portion: Portion,
     ) -> Option<Vec<OutOfLineValue>> {
+        if let Some(part) = portion.part.and_then(|_| self.read_part(key, encoded, portion)) {
+            return Some(vec![part]);
+        }
         gather(key, encoded, portion, |at| {
             self.engine.get(at).inspect_err(|error| self.note_damage(error)).ok()?
         })
+    }
+
+    /// Reads the part of a portion without the rest of its value, if the tables can.
+    fn read_part(&self, key: &StoredKey, set: &Bytes, portion: Portion) -> Option<OutOfLineValue> {
+        let set = codec::decode(set).ok()?;
+        let part = portion.part_of(&set)?;
+        let Version { dot, content: Content::OutOfLine { checksum, .. }, .. } = set.versions()[0]
+        else {
+            return None;
+        };
+        let (bytes, found) = self.engine.get_part(key.value_key(dot).bytes(), part)?;
+        (found == checksum).then_some(OutOfLineValue { dot, bytes })
     }
 
     /// Reads the keys of a table in a range, in the range's direction: at most `rows_max` keys, and

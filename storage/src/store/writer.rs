@@ -26,7 +26,7 @@ use super::vnodes::Vnodes;
 use super::{Checkpoint, Shared, StoreOptions, Unwanted, lock};
 use crate::digest::{Count, Digests};
 use crate::disk::{Disk, is_full};
-use crate::engine::{self, Engine, Pressure, Sequence};
+use crate::engine::{self, COPIED_BYTES_MAX, Engine, Pressure, Sequence};
 use crate::journal::{Journal, Note};
 use crate::layout::StoredKey;
 use crate::log::{Log, LogError};
@@ -68,12 +68,21 @@ pub enum CommitError {
 /// One entry of the tables that a batch writes or removes.
 pub(super) struct BatchEntry {
     pub(super) key: StoredKey,
-    /// The record for the log.
+    /// The record for the log, without [`BatchEntry::large_value`].
     pub(super) record: Bytes,
     /// The value for the tables; `None` removes the key.
     pub(super) value: Option<Bytes>,
     /// The placement of the key's table and the change of its digests. `None` if the entry is no key's set.
     pub(super) digest_change: Option<(Placement, DigestChange)>,
+}
+
+impl BatchEntry {
+    /// The end of the record, if it is not copied there.
+    pub(super) fn large_value(&self) -> Option<&Bytes> {
+        self.value
+            .as_ref()
+            .filter(|value| self.digest_change.is_none() && value.len() > COPIED_BYTES_MAX)
+    }
 }
 
 /// The single writer of a store.
@@ -337,15 +346,16 @@ impl Writer {
         let (count, lease) =
             (batch.count.as_ref().map(count_record), batch.lease.map(lease_record));
         let records = || {
-            let entries = batch.entries.iter().map(|entry| &entry.record);
-            let first = batch.vnode_records.iter().chain(&count);
-            first.chain(entries).chain(&lease).map(|record| &record[..])
+            let entries =
+                batch.entries.iter().map(|entry| (&entry.record[..], entry.large_value()));
+            let first = batch.vnode_records.iter().chain(&count).map(|record| (&record[..], None));
+            first.chain(entries).chain(lease.as_deref().map(|record| (record, None)))
         };
-        let mut appended = self.log.append(records());
+        let mut appended = self.log.append_with_values(records());
         self.is_log_full = matches!(appended, Err(LogError::Full(_)));
         // Segments that were flushed since the last commit may free enough space.
         if self.is_log_full && self.cut_log() {
-            appended = self.log.append(records());
+            appended = self.log.append_with_values(records());
             self.is_log_full = matches!(appended, Err(LogError::Full(_)));
         }
         if self.is_log_full && self.may_use_reserve(batch) {
@@ -430,6 +440,11 @@ impl Writer {
             return;
         }
         self.choose_separate();
+        if self.has_room() {
+            // After a failure the flush copies the values, and the next commit reports the cause.
+            let _ = self.log.end_value_file();
+        }
+        self.log.take_value_files().into_iter().for_each(|file| self.engine.offer(file));
         // Lock the checkpoints before closing the memtable. Otherwise a flush could write the memtable before its
         // checkpoint is in the list, and save an older one for it.
         let shared = self.shared.clone();
@@ -451,6 +466,7 @@ impl Writer {
 
     /// Makes a batch visible that is in the log up to `last`: in the tables, the digests and the shared state.
     pub(super) fn publish(&mut self, mut batch: Batch, last: Sequence) -> Result<(), CommitError> {
+        self.log.take_value_files().into_iter().for_each(|file| self.engine.offer(file));
         // Readers learn of a new era first: the batch may delete data of the virtual nodes that it distrusts.
         if let Some(vnodes) = batch.vnodes.as_ref().filter(|it| it.era() > self.vnodes.era()) {
             self.shared.vnodes.set(Arc::new(vnodes.clone()));

@@ -26,6 +26,8 @@ use crate::layout::table_of;
 const SEALED_SLOW: usize = 3;
 /// Number of closed memtables that wait for a flush at which the writer must stop.
 const SEALED_HALT: usize = 4;
+/// Number of flushes whose keys are remembered.
+const FLUSHES_MAX: usize = 64;
 /// Memory of an entry besides its bytes, about as in the real tables.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
@@ -52,6 +54,8 @@ struct State {
     /// The number of times that the tables were opened. Engines from before a crash fail.
     incarnation: u64,
     stored: Arc<Layer>,
+    /// The keys of the last flushes, the newest first. Real tables have them in runs of their own.
+    flushes: VecDeque<Arc<BTreeSet<Bytes>>>,
     persisted: Sequence,
     /// The separate tables, and the sequence of the last mask that `stored` has.
     separate: BTreeSet<TableId>,
@@ -85,6 +89,17 @@ impl State {
         self.unsaved.iter().for_each(|(mask, _)| apply(mask, &mut stored));
         layers.push(stored);
         layers
+    }
+
+    /// The flushes to which a scan is limited, if it is.
+    fn newest(&self, scope: Scope<'_>) -> Option<Vec<Arc<BTreeSet<Bytes>>>> {
+        let Scope::Newest(divisor) = scope else { return None };
+        let mut count = 0;
+        let fitting = self.flushes.iter().take_while(|keys| {
+            count += keys.len();
+            count * usize::from(divisor) <= self.stored.len()
+        });
+        Some(fitting.cloned().collect())
     }
 
     /// Makes the masks durable, and the wanted tables separate.
@@ -278,6 +293,12 @@ impl Engine for TwinEngine {
         }
     }
 
+    fn get_part(&self, key: &[u8], bytes: std::ops::Range<usize>) -> Option<(Bytes, u64)> {
+        let value = self.get(key).ok()??;
+        let checksum = xxhash_rust::xxh3::xxh3_64_with_seed(&value, crate::layout::token_of(key).0);
+        Some((value.slice_ref(value.get(bytes)?), checksum))
+    }
+
     fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.get(key).ok()
     }
@@ -301,8 +322,16 @@ impl Engine for TwinEngine {
             }
         };
         let reads_shared = match scope {
-            Scope::All => true,
+            Scope::All | Scope::Newest(_) => true,
             Scope::Tables(tables) => tables.iter().any(|table| !separate.contains(table)),
+        };
+        let newest = lock(&self.state).newest(scope);
+        let is_old = |key: &Bytes| {
+            newest.as_ref().is_some_and(|flushes| {
+                let in_memory = &layers[..layers.len() - 1];
+                !in_memory.iter().any(|it| it.contains_key(key))
+                    && !flushes.iter().any(|it| it.contains(key))
+            })
         };
         let is_shared = |key: &[u8]| table_of(key).is_none_or(|table| !separate.contains(&table));
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
@@ -313,7 +342,7 @@ impl Engine for TwinEngine {
         let mut read_bytes = 0;
         while let Some((key, entry)) = next_newest(&mut sources, direction) {
             let goes_on = match entry {
-                _ if !(scope.has(key) || reads_shared && is_shared(key)) => true,
+                _ if is_old(key) || !(scope.has(key) || reads_shared && is_shared(key)) => true,
                 Entry::Value(value) => {
                     read_bytes += (key.len() + value.len()) as u64;
                     visit(Ok((key.clone(), value.clone())))
@@ -416,6 +445,8 @@ impl Engine for TwinEngine {
                 };
             }
             state.persisted = sealed.sequence;
+            state.flushes.push_front(Arc::new(sealed.layer.keys().cloned().collect()));
+            state.flushes.truncate(FLUSHES_MAX);
             if lacks_space {
                 return Err(EngineError::Io("there is space for one memtable only".into()));
             }

@@ -7,6 +7,7 @@
 //! | `evaluation` | merges the answers and decides whether they are enough for an answer to the client |
 //! | `registers` | the same for `register` tables, whose answers are not merged |
 //! | `out_of_line` | obtains out-of-line values that no answer contained |
+//! | `part` | reads only some bytes of a value |
 //! | `read_repair` | before the answer: writes the merged set to replicas that lack a part of it |
 //! | `background_repair` | after the answer: repairs late replicas, and rebuilds the key at replicas that lost it |
 //! | `merge_requests` | sends the merged set to a replica, in any of these repairs |
@@ -42,6 +43,7 @@ mod evaluation;
 mod hedging;
 mod merge_requests;
 mod out_of_line;
+mod part;
 mod read_repair;
 mod registers;
 mod repetition;
@@ -119,6 +121,8 @@ pub(crate) struct ReadOperation {
     answers: Vec<(NodeId, Bytes)>,
     /// Out-of-line values that were received, from any replica.
     values: Vec<OutOfLineValue>,
+    /// The bytes of a value for which the client has asked, if they have come without the rest.
+    part: Option<Box<OutOfLineValue>>,
     /// Number of fetches and repeated reads; see [`FETCHES_MAX`].
     fetches: u8,
     /// Number of times that all answers were merged again, because a replica's floor had refused the merged set.
@@ -215,6 +219,7 @@ impl ReadOperation {
             answers: Vec::with_capacity(parts.tally.required()),
             tally: parts.tally,
             values: Vec::new(),
+            part: None,
             fetches: 0,
             round: 0,
             failed_fetches: Vec::new(),
@@ -271,6 +276,7 @@ impl ReadOperation {
             with_values,
             takes_floor: understands_floors(node, turn.cluster),
             after,
+            part: self.wanted_part(turn).filter(|_| node == turn.own() && first_slot == READ_SLOT),
         };
         let request = self.id.request(self.slot(first_slot, node));
         turn.ask(node, request, ReplicaRequest::Read(read));
@@ -375,11 +381,14 @@ impl ReadOperation {
             };
         }
         self.is_other_record |= is_of_other_record(refusal, self.routing, turn);
-        if *refusal == Refusal::Unreadable && !self.to_rebuild.contains(&node) {
+        self.tally.refuse(node);
+        if *refusal == Refusal::Unreadable
+            && !self.to_rebuild.contains(&node)
+            && (self.is_rebuild() || super::deserves_rebuild(&self.tally, turn))
+        {
             self.to_rebuild.push(node);
         }
         self.trouble = Some(describe_refusal(node, refusal));
-        self.tally.refuse(node);
         match self.phase {
             Phase::Collecting => self.ask_instead(turn),
             Phase::Fetching { from } if from == Some(node) => return self.evaluate(turn, floors),

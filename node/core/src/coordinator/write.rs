@@ -377,14 +377,17 @@ impl WriteOperation {
                 self.tally.refuse(from);
             }
             Err(refusal) => {
-                if refusal == Refusal::Unreadable && !self.tally.is_learner(from) {
+                self.tally.refuse(from);
+                if refusal == Refusal::Unreadable
+                    && !self.tally.is_learner(from)
+                    && super::deserves_rebuild(&self.tally, turn)
+                {
                     turn.outbox.request_rebuild(self.routing, self.key.clone(), from);
                 }
                 if is_of_other_record(&refusal, self.routing, turn) {
                     self.other_record.push(from);
                 }
                 self.trouble = Some(describe_refusal(from, &refusal));
-                self.tally.refuse(from);
                 self.read_lacking_values(turn);
             }
         }

@@ -287,8 +287,16 @@ impl Leftovers {
         let (first, to) = vnode_range(record.vnodes, look.vnode);
         let from = look.from.clone().unwrap_or(first);
         let (rescaled, floor) = (record.rescaled_placements(), HybridTime::ZERO);
-        let range =
-            Range { vnode: look.vnode, placement, rescaled, floor, from, to, parts: Vec::new() };
+        let range = Range {
+            vnode: look.vnode,
+            placement,
+            rescaled,
+            floor,
+            from,
+            to,
+            parts: Vec::new(),
+            newest: None,
+        };
         let number = transfers.number(turn);
         let request = StorageRequest::Survey { range, items_max: 1 };
         turn.outbox.ask_storage(

@@ -99,6 +99,9 @@ pub struct PeerRead {
     /// only together with `takes_floor`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<(HybridTime, u64)>,
+    /// The only bytes of the value that the client needs. Not sent: clients ask for parts at a replica, which reads its own store.
+    #[serde(skip)]
+    pub part: Option<(u32, u32)>,
 }
 
 /// Merges a sibling set into a key of a replica.

@@ -161,6 +161,9 @@ pub struct Reconcile {
     /// If there are any, only these ascending parts of the range are compared. Only together with `is_refill`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<KeySpan>,
+    /// If set, only the newest runs are compared, and the rows of the answer have only their keys. Only together with `parts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest: Option<u16>,
 }
 
 /// A key's stored bytes, and its sibling set with all out-of-line values.

@@ -12,6 +12,12 @@ const JOBS: (usize, usize) = (4, 64);
 /// The size of rows for which each message has room, in bytes.
 const MESSAGE_BYTES_MIN: usize = 64 << 10;
 
+/// The size of rows in a message to a near peer while clients are active, in bytes. Their requests wait while the event loops encrypt
+/// and decode it.
+const GENTLE_BYTES: usize = 256 << 10;
+/// A peer is near below this round trip, in milliseconds.
+const NEAR_MS: u64 = 10;
+
 /// The shortest time that a peer has taken to answer. Longer ones include queues, which a larger window would only lengthen.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RoundTrip(Option<u64>);
@@ -28,6 +34,11 @@ pub(super) struct Window {
 impl RoundTrip {
     pub(super) fn note(&mut self, took_ms: u64) {
         self.0 = Some(self.0.unwrap_or(took_ms).min(took_ms));
+    }
+
+    /// The greatest size of the rows in a message.
+    pub(super) fn message_bytes_max(self, is_busy: bool) -> usize {
+        if is_busy && self.0 < Some(NEAR_MS) { GENTLE_BYTES } else { ROW_BYTES_MAX }
     }
 
     /// The window for a rate in bytes per second, or for that between datacenters if it is lower.

@@ -271,7 +271,7 @@ impl StorageRequest {
             }
             Self::Changes(search) => {
                 let (leaves, has_more) = writer.changes(&search);
-                (None, StorageAnswer::Changes(leaves, has_more))
+                (None, StorageAnswer::Changes(leaves, has_more, writer.is_deep()))
             }
             Self::ExtendLease { lease } => {
                 writer.extend_lease(lease);

@@ -154,6 +154,16 @@ impl<'a> Outbox<'a> {
         self.pending.retired_actors.remove(&vnode)
     }
 
+    /// The requests for parts of values whose answers are still to be cut.
+    pub(crate) fn parts(&mut self) -> &mut BTreeMap<(ConnectionId, u64), (Range<usize>, Token)> {
+        &mut self.pending.parts
+    }
+
+    /// See [`Rebuilds::admit_optional`].
+    pub(crate) fn admit_optional_rebuild(&mut self, now: Instant) -> bool {
+        self.pending.rebuilds.admit_optional(now)
+    }
+
     /// Requests the rebuild of a key at a replica that has lost it or a part of it. This node reads the key from
     /// the other replicas at the end of the event.
     pub(crate) fn request_rebuild(&mut self, routing: Routing, key: Key, node: NodeId) {

@@ -47,7 +47,7 @@ pub fn ping() -> Ping {
 
 /// A coordinator's request to read the key without out-of-line values.
 pub fn read_of(head: PeerHead) -> PeerRead {
-    PeerRead { head, key: key(), with_values: false, takes_floor: true, after: None }
+    PeerRead { head, key: key(), with_values: false, takes_floor: true, after: None, part: None }
 }
 
 /// Node 1 of three, with a record, a lease and two connected peers.

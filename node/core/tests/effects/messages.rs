@@ -151,14 +151,22 @@ fn samples() -> Vec<PeerMessage> {
         PeerStages { took_us: 9, stages: vec![stage] }.into(),
         hello.clone().into(),
         PeerWelcome { hello, refused: Some("no".to_owned()) }.into(),
-        PeerRead { head: head(), key: key(), with_values: true, takes_floor: false, after: None }
-            .into(),
+        PeerRead {
+            head: head(),
+            key: key(),
+            with_values: true,
+            takes_floor: false,
+            after: None,
+            part: None,
+        }
+        .into(),
         PeerRead {
             head: head(),
             key: key(),
             with_values: true,
             takes_floor: true,
             after: Some((time, 7)),
+            part: None,
         }
         .into(),
         ReadAnswer { time, found: Ok((bytes.clone(), values.clone())), floor: Some(time) }.into(),

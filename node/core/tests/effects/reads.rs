@@ -15,7 +15,7 @@ fn begin_get(bench: &mut Bench) -> u64 {
     let Some(Effect::ToPeer { to, .. }) = effects.get(1) else { panic!("{effects:?}") };
     let to = to.0;
     let read = read_of(bench.peer_head(TIME));
-    let portion = Portion { after: None, bytes_max: SET_BYTES_MAX };
+    let portion = Portion { bytes_max: SET_BYTES_MAX, ..Portion::ALL };
     assert_eq!(
         effects,
         [

@@ -258,6 +258,7 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
         bytes_max: 1_000,
         is_refill: None,
         parts: Vec::new(),
+        newest: None,
     };
     let changes = |vnode, leaves| ListChanges { head, vnode, floor, leaves, bytes_max: 1_000 };
     let row = |key: &[u8], set: &[u8]| {

@@ -95,6 +95,10 @@ impl Bulk {
         let until_us = self.world.time_us() + 2_000_000;
         self.run_until(true, |it| it.world.time_us() > until_us);
         self.world.run_ms(3_000);
+        self.compare(is_busy)
+    }
+
+    fn compare(&mut self, is_busy: bool) -> u64 {
         assert_ne!(self.held_bytes(node(3)), self.held_bytes(node(1)));
         let exchanges =
             |it: &Self| (1..=3).map(|id| it.world.core(node(id)).counters().exchanges).sum::<u64>();

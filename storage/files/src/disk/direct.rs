@@ -12,6 +12,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
+use bytes::BufMut;
+
 /// Alignment of the offset, the length and the memory of a direct write. A multiple of all usual sector sizes.
 const BLOCK_BYTES: usize = 4_096;
 /// Maximum size of one write. It bounds the buffer.
@@ -54,11 +56,11 @@ impl DirectWrites {
     }
 
     /// See [`DiskFile::append_at`](quoit_storage::disk::DiskFile::append_at).
-    pub(super) fn append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
-        for (offset, part) in parts(bytes, offset) {
-            if self.flag.is_refused || !self.try_append(file, part, offset)? {
+    pub(super) fn append(&mut self, file: &File, slices: &[&[u8]], offset: u64) -> io::Result<()> {
+        for (offset, part) in parts(slices, offset) {
+            if self.flag.is_refused || !self.try_append(file, &part, offset)? {
                 self.switch_off(file)?;
-                file.write_all_at(part, offset)?;
+                file.write_all_at(&part.concat(), offset)?;
             }
         }
         Ok(())
@@ -80,31 +82,33 @@ impl DirectWrites {
         {
             return Ok(());
         }
-        self.append(file, &vec![0; length], offset)
+        self.append(file, &[&vec![0; length]], offset)
     }
 
     /// Returns `false` if these bytes cannot be written directly.
-    fn try_append(&mut self, file: &File, bytes: &[u8], offset: u64) -> io::Result<bool> {
+    fn try_append(&mut self, file: &File, slices: &[&[u8]], offset: u64) -> io::Result<bool> {
+        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
         let LastWrite { file_bytes, mut tail, .. } = match self.last.take() {
             Some(last) if last.end == offset => last,
             Some(_) | None => self.read_before(file, offset)?,
         };
-        let (start, filled) = (offset - tail.len() as u64, tail.len() + bytes.len());
+        let (start, filled) = (offset - tail.len() as u64, tail.len() + bytes);
         let length = filled.next_multiple_of(BLOCK_BYTES);
         if start + length as u64 > file_bytes {
             // The zeros would make the file longer.
             return Ok(false);
         }
         let blocks = aligned(&mut self.buffer, length);
-        blocks[..tail.len()].copy_from_slice(&tail);
-        blocks[tail.len()..filled].copy_from_slice(bytes);
-        blocks[filled..].fill(0);
+        let mut rest = &mut *blocks;
+        rest.put_slice(&tail);
+        slices.iter().for_each(|slice| rest.put_slice(slice));
+        rest.fill(0);
         if !self.flag.write(file, blocks, start)? {
             return Ok(false);
         }
         tail.clear();
         tail.extend_from_slice(&blocks[filled - filled % BLOCK_BYTES..filled]);
-        self.last.set(Some(LastWrite { file_bytes, end: offset + bytes.len() as u64, tail }));
+        self.last.set(Some(LastWrite { file_bytes, end: offset + bytes as u64, tail }));
         Ok(true)
     }
 
@@ -147,11 +151,23 @@ impl DirectFlag {
 
 /// Splits an append into writes, each with its offset. Every write but the last ends at the end of a block: after a crash
 /// between two writes, the log recognises a torn record only by a sector that is entirely unwritten.
-fn parts(bytes: &[u8], offset: u64) -> impl Iterator<Item = (u64, &[u8])> {
-    let first_bytes = WRITE_BYTES_MAX - (offset % BLOCK_BYTES as u64) as usize;
-    let (first, rest) = bytes.split_at(first_bytes.min(bytes.len()));
-    let offsets = (offset + first.len() as u64..).step_by(WRITE_BYTES_MAX);
-    [(offset, first)].into_iter().chain(offsets.zip(rest.chunks(WRITE_BYTES_MAX)))
+fn parts<'a>(slices: &[&'a [u8]], mut offset: u64) -> Vec<(u64, Vec<&'a [u8]>)> {
+    let mut parts: Vec<(u64, Vec<&[u8]>)> = Vec::new();
+    let mut room = 0;
+    for mut rest in slices.iter().copied() {
+        while !rest.is_empty() {
+            if room == 0 {
+                room = WRITE_BYTES_MAX - (offset % BLOCK_BYTES as u64) as usize;
+                parts.push((offset, Vec::new()));
+            }
+            let (taken, later) = rest.split_at(room.min(rest.len()));
+            parts.last_mut().expect("a write has room").1.push(taken);
+            room -= taken.len();
+            offset += taken.len() as u64;
+            rest = later;
+        }
+    }
+    parts
 }
 
 /// A part of `buffer` with this length that begins at a multiple of [`BLOCK_BYTES`] in memory.
@@ -201,7 +217,9 @@ mod tests {
     #[test]
     fn a_long_append_is_interrupted_only_at_the_ends_of_blocks() {
         let bytes = vec![1; 2 * WRITE_BYTES_MAX];
-        let ends = parts(&bytes, 56).map(|(offset, part)| offset as usize + part.len());
+        let ends = parts(&[&bytes[..9], &bytes[9..]], 56)
+            .into_iter()
+            .map(|(offset, part)| offset as usize + part.concat().len());
         let expected = [WRITE_BYTES_MAX, 2 * WRITE_BYTES_MAX, 2 * WRITE_BYTES_MAX + 56];
         assert_eq!(ends.collect::<Vec<_>>(), expected);
     }

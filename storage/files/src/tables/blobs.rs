@@ -4,10 +4,13 @@
 //! moves need not tell the two kinds apart. A read opens the file anew: that costs little beside a large value, and many blob
 //! files need no file descriptors.
 
+mod adoption;
+mod packing;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::FileExt;
+use std::io::{self, Write};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use lsm_tree::{CompressionType, InternalValue, ValueType};
 use quoit_storage::engine::EngineError;
-use quoit_storage::file_list::{BLOB_VALUE_BYTES_MAX, FamilyId, ListedBlob, Pointer};
+use quoit_storage::file_list::{BLOB_VALUE_BYTES_MAX, FamilyId, ListedBlob, PAGE_BYTES, Pointer};
 use quoit_storage::layout::is_value_key;
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Tables;
 use super::files::Files;
@@ -27,8 +30,6 @@ use super::output::write_behind;
 use super::suspects::is_suspicious;
 use crate::disk::checksum_of;
 
-/// A value is stored compressed if that saves its length divided by this.
-const SAVING_DIVISOR: usize = 8;
 /// Number of pairs of a table file and a blob file in the list from which on further values stay in table files. Each commit
 /// writes the whole list.
 const SHARES_MAX: usize = 200_000;
@@ -94,16 +95,15 @@ impl BlobFile {
 
     /// Reads and verifies a value.
     pub(super) fn read(&self, pointer: &Pointer) -> io::Result<Vec<u8>> {
-        let mut stored = vec![0; pointer.stored_bytes as usize];
-        File::open(&self.path)?.read_exact_at(&mut stored, pointer.offset)?;
-        if xxh3_64(&stored) != pointer.checksum {
-            return Err(io::Error::new(ErrorKind::InvalidData, "a value has a wrong checksum"));
-        }
-        if pointer.stored_bytes == pointer.value_bytes {
-            return Ok(stored);
-        }
-        lz4_flex::decompress(&stored, pointer.value_bytes as usize)
-            .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        packing::read(&File::open(&self.path)?, pointer)
+    }
+
+    /// Reads and verifies some bytes of a value with pages. `None` after any failure, which a read of the whole value then reports.
+    pub(super) fn read_part(&self, pointer: &Pointer, bytes: Range<usize>) -> Option<Bytes> {
+        let pages = bytes.start / PAGE_BYTES..bytes.end.div_ceil(PAGE_BYTES);
+        pointer.pages.get(pages.clone())?;
+        let read = packing::read_pages(&File::open(&self.path).ok()?, pointer, pages).ok()?;
+        read.get(bytes.start % PAGE_BYTES..)?.get(..bytes.len()).map(Bytes::copy_from_slice)
     }
 }
 
@@ -120,8 +120,8 @@ impl Tables {
     /// Reads the value for a pointer in one of these files. Has a damaged blob file evacuated.
     pub(super) fn follow(&self, files: &Files, pointer: &[u8]) -> Result<Bytes, EngineError> {
         let found =
-            Pointer::decode(pointer).and_then(|it| Some((it, files.blobs.get(&it.number)?)));
-        let Some((pointer, blob)) = found else {
+            Pointer::decode(pointer).and_then(|it| Some((files.blobs.get(&it.number)?, it)));
+        let Some((blob, pointer)) = found else {
             return Err(EngineError::Damaged("a pointer names no blob file".to_owned()));
         };
         blob.read(&pointer).map(Bytes::from).map_err(|error| {
@@ -178,14 +178,19 @@ impl<'a> BlobWriter<'a> {
                 }
             })?;
             self.has_suspicious |= value.is_none();
-            value.map(|value| self.append(id, &value)).transpose()?
+            let packed = value.as_ref().map(|value| {
+                packing::repack(&entry.key.user_key, value, &pointer, self.compresses)
+            });
+            packed.map(|packed| self.append(id, packed)).transpose()?
         } else if self.is_large(&entry.key.user_key, &entry.value) && !self.is_list_full {
             let large_bytes = self.large_bytes.entry(id).or_default();
             *large_bytes += entry.value.len() as u64;
             if *large_bytes < self.tables.options.blob_bytes_min {
                 return Ok(());
             }
-            Some(self.append(id, &entry.value)?)
+            Some(
+                self.append(id, packing::pack(&entry.key.user_key, &entry.value, self.compresses))?,
+            )
         } else {
             return Ok(());
         };
@@ -215,20 +220,16 @@ impl<'a> BlobWriter<'a> {
         Ok(self.finished)
     }
 
-    fn append(&mut self, id: FamilyId, value: &[u8]) -> io::Result<Pointer> {
+    fn append(
+        &mut self,
+        id: FamilyId,
+        (stored, pointer): packing::Packed<'_>,
+    ) -> io::Result<Pointer> {
         let mut growing = self.growing.remove(&id).map_or_else(|| self.begin_file(), Ok)?;
-        let compressed = self.compresses.then(|| lz4_flex::compress(value));
-        let saves = |it: &&[u8]| it.len() < value.len() - value.len() / SAVING_DIVISOR;
-        let stored = compressed.as_deref().filter(saves).unwrap_or(value);
-        let pointer = Pointer {
-            number: growing.number,
-            offset: growing.blob.listed.bytes,
-            stored_bytes: stored.len() as u32,
-            value_bytes: value.len() as u32,
-            checksum: xxh3_64(stored),
-        };
-        growing.file.write_all(stored)?;
-        growing.checksum.update(stored);
+        let pointer =
+            Pointer { number: growing.number, offset: growing.blob.listed.bytes, ..pointer };
+        growing.file.write_all(&stored)?;
+        growing.checksum.update(&stored);
         growing.blob.listed.bytes += stored.len() as u64;
         self.bytes += stored.len() as u64;
         write_behind(

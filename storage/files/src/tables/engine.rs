@@ -1,6 +1,7 @@
 //! The operations of [`Engine`] on the tables: reads, inserts, flushes and compactions.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
@@ -11,8 +12,9 @@ use quoit_ring::TableId;
 use quoit_storage::compaction::{LAG_MAX, RUNS_HALT};
 use quoit_storage::engine::{
     Change, Direction, Engine, EngineError, EngineSize, Mask, Pressure, Room, Scope, Sequence,
-    Visit,
+    ValueFile, Visit,
 };
+use quoit_storage::file_list::Pointer;
 
 use super::Tables;
 use super::blobs::is_pointer;
@@ -56,6 +58,16 @@ impl Engine for Tables {
             Found::Value(value) => Some(value),
             Found::Pointer(..) => None,
         }
+    }
+
+    fn get_part(&self, key: &[u8], bytes: Range<usize>) -> Option<(Bytes, u64)> {
+        let Ok(Found::Pointer(files, pointer)) = self.find(key, Reach::Disk) else { return None };
+        let pointer = Pointer::decode(&pointer)?;
+        Some((files.blobs.get(&pointer.number)?.read_part(&pointer, bytes)?, pointer.checksum))
+    }
+
+    fn offer(&self, file: ValueFile) {
+        lock(&self.views.active().offered).push(file);
     }
 
     fn prefetch(&self, keys: &[&[u8]]) {

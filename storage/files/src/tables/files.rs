@@ -28,6 +28,8 @@ pub(super) struct Files {
     pub(super) blob_share_count: usize,
     /// The file of each piece, in the order of the list.
     runs: BTreeMap<FamilyId, Vec<Vec<TableFile>>>,
+    /// The size of each run, in the same order.
+    run_bytes: OnceLock<BTreeMap<FamilyId, Vec<f64>>>,
     limits: Limits,
     /// Maximum size of all pinned indexes.
     pinned_bytes_max: u64,
@@ -124,6 +126,7 @@ impl Files {
             blobs,
             blob_share_count,
             runs,
+            run_bytes: OnceLock::new(),
             limits,
             pinned_bytes_max,
         }
@@ -179,7 +182,33 @@ impl Files {
         range: &'a KeyRange,
     ) -> impl Iterator<Item = impl DoubleEndedIterator<Item = Part>> {
         let needed = self.runs.keys().filter(move |id| self.list.is_needed(**id, scope));
-        needed.flat_map(|id| self.runs_of(*id)).map(|(run, files)| parts_of(run, files, range))
+        let runs = needed.flat_map(move |id| self.runs_of(*id).skip(self.left_out(*id, scope)));
+        runs.map(|(run, files)| parts_of(run, files, range))
+    }
+
+    /// Number of the oldest runs of a family that a scan does not need.
+    fn left_out(&self, id: FamilyId, scope: Scope<'_>) -> usize {
+        let Scope::Newest(divisor) = scope else { return 0 };
+        let sizes = self.run_bytes.get_or_init(|| {
+            let bytes_of = |run: &Arc<Run>| {
+                run.pieces
+                    .iter()
+                    .map(|it| it.file.bytes_between(&it.range.start, &it.range.end))
+                    .sum()
+            };
+            let families = self.list.families().iter();
+            families
+                .map(|(id, family)| (*id, family.runs().iter().map(bytes_of).collect()))
+                .collect()
+        });
+        // A small family counts as an average one. A key that is missed there makes a repair read its leaf in all families.
+        let average = sizes.values().flatten().sum::<f64>() / sizes.len() as f64;
+        let mut room = average.max(sizes[&id].iter().sum()) / f64::from(divisor);
+        let too_old = sizes[&id].iter().rposition(|bytes| {
+            room -= bytes;
+            room < 0.0
+        });
+        too_old.map_or(0, |at| at + 1)
     }
 
     /// What a merge reads.

@@ -12,10 +12,11 @@ use lsm_tree::table::filter::standard_bloom::Builder;
 use lsm_tree::{CompressionType, InternalValue, SeqNo, ValueType};
 use quoit_storage::disk::is_full;
 use quoit_storage::engine::{Engine, EngineError, Sequence};
-use quoit_storage::file_list::{Border, FileList};
+use quoit_storage::file_list::{Border, FileList, Pointer};
 use quoit_storage::prefetch;
 
 use super::blobs::{BlobFiles, BlobWriter};
+use super::budget::lock;
 use super::commit::Memtables;
 use super::failure::{Failure, caught};
 use super::files::NewFiles;
@@ -87,7 +88,9 @@ impl Tables {
                 .collect();
             let evacuated = BlobFiles::new();
             let mut blobs = BlobWriter::new(self, &evacuated);
-            self.announce_large_values(&entries, &list, &mut blobs);
+            let adopted = blobs.adopt(&lock(&memtable.offered), &entries, &list);
+            let copied = entries.iter().copied().filter(|it| !adopted.contains_key(it.key()));
+            self.announce_large_values(copied, &list, &mut blobs);
             let items = groups(&entries)
                 .inspect(|group| {
                     prefetch::slices(group.iter().map(|entry| entry.bytes()));
@@ -99,7 +102,7 @@ impl Tables {
                     rows.set(flushed);
                 })
                 .flatten()
-                .map(|entry| Ok(item_of(entry, NUMBERS_START + last.0)));
+                .map(|entry| Ok(item_of(entry, adopted.get(entry.key()), NUMBERS_START + last.0)));
             // Compactions soon rewrite these files, so they are not compressed.
             let (compression, bytes_max) = (CompressionType::None, u64::MAX);
             let output = Output { family_of, compression, bytes_max, blobs };
@@ -124,14 +127,14 @@ impl Tables {
         Ok(())
     }
 
-    fn announce_large_values(
+    fn announce_large_values<'a>(
         &self,
-        entries: &[&Entry],
+        entries: impl Iterator<Item = &'a Entry>,
         list: &FileList,
         blobs: &mut BlobWriter<'_>,
     ) {
         let (mut sizes, bytes_min) = (BTreeMap::new(), self.options.blob_value_bytes_min());
-        for entry in entries.iter().filter(|entry| entry.memory_bytes() >= bytes_min) {
+        for entry in entries.filter(|entry| entry.memory_bytes() >= bytes_min) {
             if let Some(value) = entry.value().filter(|value| blobs.is_large(entry.key(), value)) {
                 *sizes.entry(list.family_of(entry.key())).or_default() += value.len() as u64;
             }
@@ -158,7 +161,15 @@ fn row_of(entry: &Entry) -> FlushedRow<'_> {
 }
 
 /// An entry as lsm-tree stores it.
-fn item_of(entry: &Entry, number: SeqNo) -> InternalValue {
+fn item_of(entry: &Entry, pointer: Option<&Pointer>, number: SeqNo) -> InternalValue {
+    if let Some(pointer) = pointer {
+        return InternalValue::from_components(
+            entry.key(),
+            pointer.encode(),
+            number,
+            ValueType::Indirection,
+        );
+    }
     match entry.value() {
         Some(value) => InternalValue::from_components(entry.key(), value, number, ValueType::Value),
         None => InternalValue::new_tombstone(entry.key(), number),

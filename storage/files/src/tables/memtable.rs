@@ -9,11 +9,11 @@ mod sorted;
 
 use std::hash::{BuildHasher, RandomState};
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use hashbrown::HashTable;
-use quoit_storage::engine::Change;
+use quoit_storage::engine::{COPIED_BYTES_MAX, Change, ValueFile};
 use quoit_storage::layout::token_of;
 use quoit_storage::prefetch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -32,8 +32,7 @@ const OVERHEAD_BYTES: usize = 3 * size_of::<Entry>();
 /// A key with its value, or the removal of a key. Clones share the bytes.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
-    /// The key, then the value.
-    bytes: Bytes,
+    body: Body,
     /// The first bytes of the key, which decide most comparisons.
     prefix: u64,
     /// The hash of the key. With it, the hash table can grow without reading every key.
@@ -42,32 +41,47 @@ pub(super) struct Entry {
     is_removal: bool,
 }
 
+#[derive(Debug, Clone)]
+enum Body {
+    /// The key, then the value.
+    Joined(Bytes),
+    /// The key, and a value that is too large to be copied.
+    Apart(Arc<(Box<[u8]>, Bytes)>),
+}
+
 impl Entry {
     pub(super) fn key(&self) -> &[u8] {
-        &self.bytes[..usize::from(self.key_bytes)]
+        &self.bytes()[..usize::from(self.key_bytes)]
     }
 
     /// `None` for a removal.
     pub(super) fn value(&self) -> Option<&[u8]> {
-        (!self.is_removal).then(|| &self.bytes[usize::from(self.key_bytes)..])
+        (!self.is_removal).then(|| match &self.body {
+            Body::Joined(bytes) => &bytes[usize::from(self.key_bytes)..],
+            Body::Apart(both) => &both.1,
+        })
     }
 
     /// The memory that the entry takes in a memtable.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes.len() + OVERHEAD_BYTES
+        usize::from(self.key_bytes) + self.value().map_or(0, <[u8]>::len) + OVERHEAD_BYTES
     }
 
-    /// The key, then the value.
+    /// The key, and then the value unless it is large.
     pub(super) fn bytes(&self) -> &[u8] {
-        &self.bytes
+        match &self.body {
+            Body::Joined(bytes) => bytes,
+            Body::Apart(both) => &both.0,
+        }
     }
 
     /// As [`Entry::value`], for callers that keep the value. A value in a shared block is copied, because it would keep
     /// the whole block in memory.
     pub(super) fn owned_value(&self) -> Option<Bytes> {
-        self.value().map(|value| match self.bytes.len() <= SHARED_BYTES_MAX {
-            true => Bytes::copy_from_slice(value),
-            false => self.bytes.slice_ref(value),
+        self.value().map(|value| match &self.body {
+            Body::Joined(bytes) if bytes.len() <= SHARED_BYTES_MAX => Bytes::copy_from_slice(value),
+            Body::Joined(bytes) => bytes.slice_ref(value),
+            Body::Apart(both) => both.1.clone(),
         })
     }
 }
@@ -81,6 +95,8 @@ pub(super) struct Memtable {
     blocks: Mutex<Blocks>,
     /// The secret seed of the hashes, so that no client can choose keys with the same hash.
     seed: u64,
+    /// The files that have large values of this memtable already.
+    pub(super) offered: Mutex<Vec<ValueFile>>,
 }
 
 struct Contents {
@@ -118,6 +134,7 @@ impl Memtable {
             sorted: Mutex::default(),
             blocks: Mutex::new(self.blocks().next()),
             seed: self.seed,
+            offered: Mutex::default(),
         })
     }
 
@@ -131,6 +148,7 @@ impl Memtable {
             sorted: Mutex::default(),
             blocks: Mutex::new(blocks),
             seed: RandomState::new().hash_one(()),
+            offered: Mutex::default(),
         }
     }
 
@@ -200,9 +218,12 @@ impl Memtable {
             block.extend_from_slice(part);
         }
         entries.extend(changes.iter().map(|change| Entry {
-            bytes: match is_shared(&change) {
-                true => block.split_to(length_of(change)).freeze(),
-                false => parts_of(change).concat().into(),
+            body: match &change.value {
+                _ if is_shared(&change) => Body::Joined(block.split_to(length_of(change)).freeze()),
+                Some(value) if value.len() > COPIED_BYTES_MAX => {
+                    Body::Apart(Arc::new((change.key[..].into(), value.clone())))
+                }
+                _ => Body::Joined(parts_of(change).concat().into()),
             },
             prefix: token_of(&change.key).0,
             hash: self.hash(&change.key),

@@ -119,7 +119,8 @@ impl<'a> Scan<'a> {
             if is_cut && !last.open_ended {
                 last.open_ended = true;
                 self.report_loss(&segment.path, reader.length(), None, LossReason::FileLength);
-            } else {
+            } else if next.is_none() || reader.length() != last.end {
+                // The tables cut a segment of large values behind its last record.
                 self.report_harmless(&segment.path, reader.length(), LossReason::FileLength);
             }
         }

@@ -6,7 +6,7 @@ use crate::log::segment::Decoded;
 fn a_record_of_the_log_has_fixed_bytes() {
     let seed = seed_of(0x5eed);
     let mut buffer = Vec::new();
-    push_unsealed(&mut buffer, b"quoit", seed);
+    push_unsealed(&mut buffer, b"quoit", &[], seed);
     let (last, chain) = seal(&mut buffer, 41, 40, 0x0102_0304, seed);
     assert_eq!(last, 42);
     let golden = [
@@ -28,7 +28,7 @@ const GOLDEN_CHAIN: [u8; 4] = [177, 152, 195, 56];
 #[test]
 fn a_record_header_with_a_flipped_bit_is_refused() {
     let mut buffer = Vec::new();
-    push_unsealed(&mut buffer, b"quoit", 3);
+    push_unsealed(&mut buffer, b"quoit", &[], 3);
     seal(&mut buffer, 41, 40, 9, 3);
     let header: [u8; 36] = buffer[..36].try_into().unwrap();
     assert!(RecordHeader::decode(&header, 3).is_some());

@@ -17,6 +17,7 @@ fn whole_vnode(vnode: u32) -> Range {
     let (from, to) = vnode_range(options().vnodes, VnodeIndex(vnode));
     Range {
         parts: Vec::new(),
+        newest: None,
         vnode: VnodeIndex(vnode),
         placement: N,
         rescaled: Vec::new(),

@@ -63,6 +63,7 @@ fn whole_vnode() -> Range {
         from,
         to,
         parts: Vec::new(),
+        newest: None,
     }
 }
 

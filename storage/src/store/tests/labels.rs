@@ -53,6 +53,7 @@ fn a_comparison_finds_a_key_with_a_former_label_by_its_table() {
             from: Bytes::new(),
             to: None,
             parts: Vec::new(),
+            newest: None,
         };
         rig.reader.survey(&range, 9).items.len()
     };

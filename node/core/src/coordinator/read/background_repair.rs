@@ -32,7 +32,7 @@ impl ReadOperation {
         let sets = [(node, floor, &before), (node, self.floors.of(node), &set)];
         let Ok(both) = self.merge(sets.into_iter()) else { return };
         if self.missing(&both, None).is_some() {
-            // Only the late replica has this value. Fetching it is left to the next read and to anti-entropy.
+            // Only the late replica has this value, or only a part was read. Fetching it is left to the next read and to anti-entropy.
             return;
         }
         // If the late replica brings nothing new, those that were read before lack nothing.

@@ -7,7 +7,7 @@ use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Dot, SiblingSet};
 
-use super::super::{encode_to_send, live_siblings, portion};
+use super::super::{encode_to_send, portion};
 use super::{LATE_ANSWERS_MS, Phase, ReadOperation};
 use crate::messages::context;
 use crate::messages::operation::{Origin, Progress};
@@ -61,7 +61,9 @@ impl ReadOperation {
         let lacks_holders = self.lacks_holders(&merged);
         let needs_all_values = differ || lacks_holders || !self.to_rebuild.is_empty();
         let wanted_until = self.last_returned.filter(|_| !needs_all_values);
-        if let Some(missing) = self.missing(&merged, wanted_until) {
+        if let Some(missing) = self.missing(&merged, wanted_until)
+            && (needs_all_values || !self.has_part_of(&merged))
+        {
             return self.fetch(missing, turn, floors);
         }
         let answers = std::mem::take(&mut self.answers);
@@ -190,7 +192,7 @@ impl ReadOperation {
         let at = expiry::judging_time(self.policy, turn);
         let got = Got {
             time: HybridTime::ZERO,
-            siblings: live_siblings(returned, &self.values, at),
+            siblings: self.siblings(returned, at, turn),
             context: turn.cluster.seal_context(&self.stored_key, &seen),
             answered: u8::try_from(answered).unwrap_or(u8::MAX),
             repaired,

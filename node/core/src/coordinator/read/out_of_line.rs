@@ -18,7 +18,9 @@ impl ReadOperation {
     /// Keeps the values of an answer, and returns its encoded set.
     pub(super) fn take_values(&mut self, (set, values): WireSet) -> Bytes {
         for value in out_of_line_values(values) {
-            if !self.has_value(value.dot) {
+            if super::part::is_part(&value, &set) {
+                self.part = Some(Box::new(value));
+            } else if !self.has_value(value.dot) {
                 self.values.push(value);
             }
         }

@@ -38,8 +38,14 @@ impl WriteOperation {
     pub(super) fn read_values_for(&self, node: NodeId, turn: &mut Turn<'_>) {
         let head = self.routing.head(turn.time(), turn.instant(), self.deadline);
         let after = self.partly_supplied.get(&node).map(|dot| (dot.time, dot.actor.0));
-        let read =
-            PeerRead { head, key: self.key.clone(), with_values: true, takes_floor: true, after };
+        let read = PeerRead {
+            head,
+            key: self.key.clone(),
+            with_values: true,
+            takes_floor: true,
+            after,
+            part: None,
+        };
         let request = self.id.request(self.slot(node));
         turn.ask(turn.own(), request, ReplicaRequest::Read(read));
     }

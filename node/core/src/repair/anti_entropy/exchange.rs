@@ -384,6 +384,7 @@ impl Exchange {
         self.follow_record(context, turn)?;
         let head = self.head(Requester::Job(vnode), turn);
         let bytes_max = self.window(context, turn).message_bytes(self.jobs.len());
+        let bytes_max = bytes_max.min(self.round_trip.message_bytes_max(context.is_busy));
         let has_journal = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         // The new record may have ended the job.

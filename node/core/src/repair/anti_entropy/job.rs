@@ -2,7 +2,8 @@
 //! a new owner, or gives the present owners what a former one still has (see [`Role`]).
 //!
 //! 1. It walks down the digest trees of the two replicas, to find the leaves that differ (this module).
-//! 2. It asks the journals of both replicas which keys of these leaves differ (`changes`).
+//! 2. It asks the journals of both replicas which keys of these leaves differ (`changes`). What they have forgotten, the newest runs of
+//!    the two stores may tell (`newest`).
 //! 3. It compares these keys, and all keys of the other leaves, range by range, and merges the differences in both directions (`ranges`).
 //!
 //! A job is a state machine without I/O. It returns one [`Step`] at a time, and the exchange calls it again with the
@@ -10,6 +11,7 @@
 //! ([`super::transfer`]) runs one.
 
 mod changes;
+mod newest;
 mod ranges;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -17,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use quoit_ring::{ClusterRecord, HybridTime, Placement, VnodeIndex};
 use quoit_storage::journal::LeafChanges;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::KeySpan;
+use quoit_storage::store::{KeySpan, Range};
 use quoit_storage::trees::depth_of_leaves;
 
 use self::ranges::{Merging, Surveyed};
@@ -57,6 +59,7 @@ pub(super) struct Job {
     leaves: BTreeSet<u32>,
     /// Ranges of keys that are still to be compared, ascending.
     ranges: VecDeque<KeySpan>,
+    search: newest::Search,
     /// Number of ranges in the present step.
     part_count: usize,
     /// Maximum number of keys in the next survey. Those behind the end of the peer's answer are read in vain.
@@ -120,6 +123,10 @@ enum State {
     ListingChanges { bytes_max: usize },
     /// The peer lists its own changes there.
     AskingChanges { own: Vec<LeafChanges>, has_more: bool, bytes_max: usize },
+    /// The storage worker reads the digests of the newest keys in this range.
+    SurveyingNewest(Range),
+    /// The peer compares the digests of these keys with those of its own newest ones.
+    ComparingNewest(Range, Vec<StoredKey>),
     /// The storage worker reads the digests of the keys in the first of the ranges.
     Surveying,
     /// The peer compares these digests with its own.
@@ -221,6 +228,7 @@ impl Job {
             to_walk: VecDeque::new(),
             leaves: BTreeSet::new(),
             ranges: VecDeque::new(),
+            search: newest::Search::default(),
             part_count: 1,
             items_max: FIRST_ITEMS,
             state: State::Surveying,
@@ -282,11 +290,18 @@ impl Job {
                 };
                 Ok(Step::Peer { message: message.into(), is_paced: false })
             }
-            (State::ListingChanges { bytes_max }, StorageAnswer::Changes(leaves, has_more)) => {
+            (
+                State::ListingChanges { bytes_max },
+                StorageAnswer::Changes(leaves, has_more, is_deep),
+            ) => {
+                self.search.is_deep = is_deep;
                 Ok(self.on_own_changes((leaves, has_more), bytes_max, context))
             }
             (State::Surveying, StorageAnswer::Surveyed(survey)) => {
                 Ok(self.on_surveyed(survey, context))
+            }
+            (State::SurveyingNewest(range), StorageAnswer::Surveyed(survey)) => {
+                Ok(self.on_own_newest(range, survey, context))
             }
             (State::Merging(merging), StorageAnswer::AppliedMany(outcomes)) => {
                 self.on_merged(merging, &outcomes, context)

@@ -219,6 +219,7 @@ impl ExchangeRequest {
                         from: message.from,
                         to,
                         parts: message.parts,
+                        newest: message.newest,
                     },
                     items: message.items,
                     rows_max: ROWS_MAX,
@@ -362,7 +363,7 @@ pub(crate) fn answer(
             NodesCompared { time, result: Ok(differ) }.into()
         }
         StorageAnswer::NodesCompared(None) => return Err("nodes that its tree does not have"),
-        StorageAnswer::Changes(leaves, has_more) => {
+        StorageAnswer::Changes(leaves, has_more, _) => {
             ChangesListed { time, result: Ok((leaves, has_more)) }.into()
         }
         StorageAnswer::Reconciled(found) => {

@@ -33,6 +33,34 @@ fn repairing_100_keys_costs_the_same_in_a_larger_store_also_after_restarts() {
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
+fn repairing_100_keys_that_the_journals_have_forgotten_costs_the_same_in_a_larger_store() {
+    assert_follows_the_difference(|keys, partitions| {
+        let keys = 5 * keys;
+        let mut bulk = Bulk::new(World::with(1, 3, real_rates), partitions);
+        bulk.write(0..keys, 100);
+        bulk.world.ids().into_iter().for_each(|id| bulk.world.flush(id));
+        // The stores count a table that has got files of its own, and take a step with each write.
+        let until_us = bulk.world.time_us() + 2_000_000;
+        bulk.run_until(true, |it| it.world.time_us() > until_us);
+        bulk.world.run_ms(500);
+        for id in bulk.world.ids() {
+            bulk.world.flush(id);
+            bulk.world.machine_mut(id).layout.store.memory_bytes_max = 32 << 10;
+        }
+        bulk.world.crash(node(3), false);
+        bulk.write((0..keys).step_by(keys / 100), 101);
+        for id in [node(1), node(2)] {
+            bulk.world.flush(id);
+            bulk.world.crash(id, false);
+        }
+        bulk.world.recover_all();
+        bulk.world.run_ms(3_000);
+        bulk.compare(false)
+    });
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
 fn collecting_100_tombstones_costs_the_same_in_a_larger_store() {
     assert_follows_the_difference(|keys, partitions| {
         let mut bulk = Bulk::new(World::with(2, 3, repair_seldom), partitions);

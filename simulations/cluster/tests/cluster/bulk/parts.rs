@@ -23,6 +23,21 @@ fn a_part_of_a_value_comes_with_its_own_checksum() {
     }
 }
 
+#[test]
+fn the_read_of_a_part_repairs_a_replica_with_the_whole_value() {
+    let mut bulk = Bulk::new(World::new(1, 3), 1);
+    bulk.world.isolate(node(3));
+    bulk.write(0..1, 100_000);
+    bulk.world.recover_all();
+    bulk.world.isolate(node(2));
+    assert_eq!(bulk.held_bytes(node(3)), 0);
+    let head = bulk.world.head(node(1), bulk.table, b"0");
+    let get = Get { head, key: bulk.key(0), at_least: Seen::default() };
+    let request = bulk.world.send(node(1), Box::new(GetPart { get, bytes: 5..9 }));
+    assert_eq!(bulk.world.got(request).expect("a quorum is up").siblings[0].value.len(), 4);
+    assert_eq!(bulk.held_bytes(node(3)), bulk.held_bytes(node(1)));
+}
+
 fn set(bulk: &mut Bulk, sort: &str, bytes: usize) {
     let request = bulk.send(bulk.table, Key { sort: sort.to_owned().into(), ..bulk.key(0) }, bytes);
     bulk.world.written(request).expect("a quorum is up");

@@ -121,3 +121,24 @@ fn a_reclaim_drops_removed_entries_unless_it_fails_or_the_node_stops() {
     drop(tables);
     assert_holds(&open(directory.path()).0, &model);
 }
+
+#[test]
+fn a_scan_of_the_newest_entries_leaves_out_the_runs_beyond_its_share() {
+    let directory = tempfile::tempdir().unwrap();
+    let (tables, _) = super::crashes::open_unsynced_with(directory.path(), options());
+    for numbers in [0..100, 100..110, 110..111] {
+        let changes = numbers
+            .map(|it| Change { key: blobs::key(it).slice(..8), value: Some(blobs::value(it)) });
+        tables.insert(changes.collect(), Sequence(tables.highest_sequence().0 + 1)).unwrap();
+        flush_all(&tables);
+    }
+    let counts = [1_000, 50, 4].map(|divisor| {
+        let mut count = 0;
+        tables.scan_in(Scope::Newest(divisor), Direction::Ascending, &[], None, &mut |entry| {
+            count += 1;
+            entry.is_ok()
+        });
+        count
+    });
+    assert_eq!(counts, [0, 1, 11]);
+}

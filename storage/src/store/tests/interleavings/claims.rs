@@ -77,7 +77,7 @@ pub(super) static FUNCTIONS: [Function; 20] = [
     Function {
         name: "read_portion",
         call: |reader| {
-            let portion = Portion { after: None, bytes_max: 1 };
+            let portion = Portion { bytes_max: 1, ..Portion::ALL };
             read(reader, 0, |reader, key| brief(&reader.read_portion(key, portion)))
         },
     },

@@ -1,5 +1,7 @@
 //! The second step of a job: narrows the leaves that differ down to keys, by the journals of both replicas
-//! ([`quoit_storage::journal`]). A leaf whose difference these do not explain is compared as a whole.
+//! ([`quoit_storage::journal`]). A leaf whose difference these do not explain is left to `newest`, or compared as a whole.
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quoit_storage::digest::leaves_of;
@@ -7,7 +9,7 @@ use quoit_storage::journal::{LeafChanges, differing_keys};
 use quoit_storage::layout::leaf_range;
 use quoit_storage::store::{ChangeSearch, KeySpan};
 
-use super::{Failure, Job, JobContext, State, Step};
+use super::{Failure, Job, JobContext, Role, State, Step};
 use crate::event::StorageRequest;
 use crate::messages::peer::ListChanges;
 use crate::repair::anti_entropy::CHANGES_BYTES_MAX;
@@ -99,8 +101,7 @@ impl Job {
                 return Err(Failure::Malformed("changes of other leaves"));
             }
             self.leaves.remove(&leaf);
-            let span = |key: Bytes| (key.clone(), Some([&key[..], &[0]].concat().into()));
-            self.ranges.extend(keys.into_iter().map(span));
+            self.ranges.extend(keys.into_iter().map(span_of_key));
         }
         Ok(match has_more || peer_has_more {
             true => self.list_changes(bytes_max * GROWTH, context),
@@ -108,22 +109,41 @@ impl Job {
         })
     }
 
-    /// Adds the leaves that are left to the ranges, and begins to compare their keys.
+    /// Begins to compare keys: also all of the leaves that are left, unless a search may narrow them down.
     fn begin_ranges(&mut self, context: &JobContext<'_>) -> Step {
-        let mut spans = Vec::from(std::mem::take(&mut self.ranges));
-        spans.extend(self.leaves.iter().map(|leaf| self.span_of(*leaf, context)));
-        spans.sort();
-        for (from, to) in spans {
-            // Adjacent leaves become one range.
-            match self.ranges.back_mut() {
-                Some((_, end)) if end.as_ref() == Some(&from) => *end = to,
-                _ => self.ranges.push_back((from, to)),
-            }
+        let mut spans: Vec<_> =
+            self.leaves.iter().map(|leaf| self.span_of(*leaf, context)).collect();
+        // A replica that is being filled lacks old keys as well.
+        let are_whole =
+            self.role == Role::Owner && self.result.is_trusted && self.result.is_scattered;
+        if are_whole && self.search.widen() {
+            self.search.ranges = joined(std::mem::take(&mut spans));
+        } else {
+            self.leaves.clear();
         }
+        spans.extend(self.ranges.drain(..));
+        self.ranges = joined(spans);
         self.survey(context)
     }
 
     fn span_of(&self, leaf: u32, context: &JobContext<'_>) -> KeySpan {
         leaf_range(leaves_of(context.record.vnodes, self.vnode).start + leaf as usize)
     }
+}
+
+pub(super) fn span_of_key(key: Bytes) -> KeySpan {
+    (key.clone(), Some([&key[..], &[0]].concat().into()))
+}
+
+/// Sorts ranges, and makes one of adjacent ones.
+fn joined(mut spans: Vec<KeySpan>) -> VecDeque<KeySpan> {
+    spans.sort();
+    let mut ranges = VecDeque::<KeySpan>::new();
+    for (from, to) in spans {
+        match ranges.back_mut() {
+            Some((_, end)) if end.as_ref() == Some(&from) => *end = to,
+            _ => ranges.push_back((from, to)),
+        }
+    }
+    ranges
 }

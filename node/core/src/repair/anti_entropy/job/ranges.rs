@@ -51,6 +51,9 @@ impl Job {
     pub(super) fn survey(&mut self, context: &JobContext<'_>) -> Step {
         self.part_count = if context.has_journal { self.items_max } else { 1 };
         let Some(((from, to), parts)) = self.step_range() else {
+            if !self.leaves.is_empty() {
+                return self.continue_search(context);
+            }
             let is_gathered = self.result.is_gathered && !self.has_met_damage;
             let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
             return Step::Done(JobResult { is_gathered, lacks_only_damaged, ..self.result });
@@ -65,6 +68,7 @@ impl Job {
             from,
             to,
             parts,
+            newest: None,
         };
         Step::Storage(StorageRequest::Survey { range, items_max: self.items_max })
     }
@@ -99,7 +103,7 @@ impl Job {
         let to = survey.until.or(end);
         if self.role == Role::FormerOwner && survey.items.is_empty() {
             // There is nothing to send. The peer would answer with everything that it holds here.
-            self.advance_to(to);
+            advance(&mut self.ranges, to);
             return self.survey(context);
         }
         parts.retain(|(from, _)| to.as_ref().is_none_or(|to| from < to));
@@ -126,6 +130,7 @@ impl Job {
                 .has_journal
                 .then_some(self.role == Role::Owner && !survey.is_trusted),
             parts,
+            newest: None,
         };
         let (items, floor) = (survey.items, survey.floor);
         self.state = State::Reconciling(Surveyed { items, floor, from, to });
@@ -140,6 +145,9 @@ impl Job {
     ) -> Result<Step, Failure> {
         let record = context.record;
         let state = std::mem::replace(&mut self.state, State::Surveying);
+        if let State::ComparingNewest(range, keys) = state {
+            return self.on_newest_compared(&range, &keys, differences, context);
+        }
         let State::Reconciling(surveyed) = state else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
@@ -187,7 +195,7 @@ impl Job {
         if self.role == Role::FormerOwner {
             let unmatched = differences.unmatched.iter().map(|at| items[*at as usize].0.clone());
             let to_push = unmatched.filter(|key| is_inside(key.bytes())).collect();
-            self.advance_to(end);
+            advance(&mut self.ranges, end);
             return Ok(self.gather(to_push, context));
         }
         // A replica that distrusts its virtual node is being refilled. Anything that it holds may have come
@@ -247,23 +255,12 @@ impl Job {
                 Some(_) | None => {}
             }
         }
-        self.advance_to(end);
+        advance(&mut self.ranges, end);
         if mutations.is_empty() {
             return Ok(self.gather(to_push, context));
         }
         self.state = State::Merging(Merging { merged, to_push });
         Ok(Step::Storage(StorageRequest::ApplyMany { mutations, is_synced: false }))
-    }
-
-    /// Removes what was compared, up to `end`, from the ranges.
-    fn advance_to(&mut self, end: Option<Bytes>) {
-        let Some(end) = end else { return self.ranges.clear() };
-        self.ranges.drain(
-            ..self.ranges.partition_point(|(_, to)| to.as_ref().is_some_and(|to| *to <= end)),
-        );
-        if let Some((from, _)) = self.ranges.front_mut().filter(|(from, _)| *from < end) {
-            *from = end;
-        }
     }
 
     /// The peer's rows were merged here. Where the result is not what the peer has sent, the peer needs it too.
@@ -370,6 +367,15 @@ impl Job {
         };
         left.drain(..sent.min(left.len()));
         Ok(self.gather(left, context))
+    }
+}
+
+/// Removes what was compared, up to `end`, from ascending ranges.
+pub(super) fn advance(ranges: &mut VecDeque<KeySpan>, end: Option<Bytes>) {
+    let Some(end) = end else { return ranges.clear() };
+    ranges.drain(..ranges.partition_point(|(_, to)| to.as_ref().is_some_and(|to| *to <= end)));
+    if let Some((from, _)) = ranges.front_mut().filter(|(from, _)| *from < end) {
+        *from = end;
     }
 }
 

@@ -117,6 +117,7 @@ impl Transfers {
             with_values: true,
             takes_floor: true,
             after,
+            part: None,
         };
         let ready = self.ready_at(id, turn, pacing);
         self.send_at(id, message.into(), ready, turn, pacing);
