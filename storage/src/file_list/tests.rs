@@ -180,7 +180,7 @@ fn a_list_has_not_changed_its_bytes() {
         bytes
     };
     assert_eq!(list.encode(), sealed([head, files, runs, tables].concat()));
-    assert_eq!(FileList::decode(&sealed(b"QTFILES\x03".to_vec())), Err(ListError::Newer(3)));
+    assert_eq!(FileList::decode(&sealed(b"QTFILES\x04".to_vec())), Err(ListError::Newer(4)));
 }
 
 #[test]
@@ -193,6 +193,13 @@ fn a_list_with_blob_files_has_not_changed_its_bytes() {
     let runs = [one, &words(&[0]), one, &words(&[0]), &[0; 4], &[0xff; 4]].concat();
     let blobs = [one, &words(&[100, 8, 0, 1_000])].concat();
     let bytes = [head, files, runs, vec![0; 4], blobs].concat();
-    let encoded = list_with_blobs(10, &[500]).encode();
-    assert_eq!(encoded[..encoded.len() - 8], bytes[..]);
+    let old = [&bytes[..], &words(&[xxhash_rust::xxh3::xxh3_64(&bytes)])].concat();
+    let mut list = FileList::decode(&old).unwrap();
+    list.update_blobs([]);
+    assert_eq!(list.encode(), old);
+    // A new blob file changes the format.
+    list.update_blobs([(101, ListedBlob { checksum: 0, bytes: 1 })]);
+    assert_eq!(list, list_with_blobs(10, &[500]));
+    let encoded = list.encode();
+    assert_eq!(encoded[..encoded.len() - 8], [b"QTFILES\x03", &bytes[8..]].concat());
 }

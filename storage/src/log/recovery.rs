@@ -49,6 +49,8 @@ pub(super) struct LastSegment {
     pub(super) unsynced_from: u64,
     /// Whether the segment has records.
     pub(super) has_records: bool,
+    /// Whether a record has a large value. Only then may the tables have shortened the file.
+    pub(super) has_large_value: bool,
     /// Whether the disk could not read some of its sectors.
     pub(super) unreadable: bool,
     /// Whether new records may be appended: the segment has no damage at all.

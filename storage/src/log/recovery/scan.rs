@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{LastSegment, RecoveredLog, SegmentFile};
 use crate::disk::Disk;
-use crate::engine::Sequence;
+use crate::engine::{COPIED_BYTES_MAX, Sequence};
 use crate::log::reader::Reader;
 use crate::log::record::{RECORD_HEADER_BYTES, RecordHeader};
 use crate::log::report::{LossReason, Lost, RecoveredEntry, Recovery, Tail, push_bounded};
@@ -97,6 +97,7 @@ impl<'a> Scan<'a> {
             end: offset,
             unsynced_from: u64::MAX,
             has_records: false,
+            has_large_value: false,
             unreadable: false,
             sound: segment.header.is_some_and(|header| header.length == reader.length()),
             open_ended: false,
@@ -119,7 +120,7 @@ impl<'a> Scan<'a> {
             if is_cut && !last.open_ended {
                 last.open_ended = true;
                 self.report_loss(&segment.path, reader.length(), None, LossReason::FileLength);
-            } else if next.is_none() || reader.length() != last.end {
+            } else if next.is_none() || !last.has_large_value || reader.length() != last.end {
                 // The tables cut a segment of large values behind its last record.
                 self.report_harmless(&segment.path, reader.length(), LossReason::FileLength);
             }
@@ -195,6 +196,7 @@ impl<'a> Scan<'a> {
                     }
                     last.sound &= intact;
                     last.has_records = true;
+                    last.has_large_value |= header.length as usize > COPIED_BYTES_MAX;
                     if header.sequence > self.watermark() {
                         last.unsynced_from = last.unsynced_from.min(*offset);
                     }
