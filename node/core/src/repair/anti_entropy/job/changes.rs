@@ -116,7 +116,7 @@ impl Job {
         // A replica that is being filled lacks old keys as well.
         let are_whole =
             self.role == Role::Owner && self.result.is_trusted && self.result.is_scattered;
-        if are_whole && self.search.widen() {
+        if are_whole && self.search.widen(spans.len()) {
             self.search.ranges = joined(std::mem::take(&mut spans));
         } else {
             self.leaves.clear();

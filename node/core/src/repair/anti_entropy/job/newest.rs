@@ -21,6 +21,8 @@ use crate::messages::peer::{RangeDifferences, Reconcile};
 const DIVISORS: [u16; 3] = [1_024, 128, 16];
 /// Maximum number of ranges in a step. Each costs a seek in each run.
 const PARTS_MAX: usize = 256;
+/// Maximum number of leaves in a search. Only clusters with few virtual nodes have more in one, and the seeks would cost more than a scan.
+const LEAVES_MAX: usize = 1_024;
 
 /// The progress of a job's searches.
 #[derive(Default)]
@@ -34,10 +36,10 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Goes on to the next search. Returns whether there is one.
-    pub(super) fn widen(&mut self) -> bool {
+    /// Goes on to the next search in this many leaves. Returns whether there is one.
+    pub(super) fn widen(&mut self, leaves: usize) -> bool {
         self.count += 1;
-        self.is_deep && self.count <= DIVISORS.len()
+        self.is_deep && leaves <= LEAVES_MAX && self.count <= DIVISORS.len()
     }
 }
 
