@@ -15,6 +15,7 @@
 //! | receipts and fences of calls | `calls` |
 //! | damaged and lost data | `vnodes`, then `loss` |
 //! | repair between replicas | `compare` (anti-entropy), `hints`, `scrub` |
+//! | refills and moves | `ingestion` |
 //! | garbage collection | `collect`; `shedding` for the bytes of expired values |
 //! | dropped tables, virtual nodes that were handed over | `cleanup`, then `masks` and `separation` |
 //! | a change of a table's N | `labels` |
@@ -53,6 +54,7 @@ mod frozen;
 mod heads;
 mod held;
 mod hints;
+mod ingestion;
 mod labels;
 mod log_space;
 mod loss;
@@ -114,7 +116,7 @@ pub use hints::{CountedHints, Hint, HintFigures, Hints};
 pub use labels::{LabelSearch, Mislabelled};
 pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;
-pub use mutation::{Change, Mutation, MutationOutcome};
+pub use mutation::{Change, Mutation, MutationOutcome, Saving};
 pub use open::{Opened, open};
 pub use reader::{
     Found, PageRange, PageRow, Portion, ReadErrors, ReadResult, Reader, StoreFigures,

@@ -17,7 +17,7 @@ use quoit_storage::store::{
     CallFence, ChangeSearch, Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch,
     FallbackWrite, FlagChange, FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation,
     MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation,
-    Root, RootsCompared, Row, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
+    Root, RootsCompared, Row, Saving, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
 };
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
@@ -226,9 +226,8 @@ pub enum StorageRequest {
     ApplyMany {
         /// The mutations.
         mutations: Vec<Mutation>,
-        /// Whether to sync the batch even if the store's durability is `periodic`. Needed if the sender deletes its
-        /// own copy afterwards.
-        is_synced: bool,
+        /// When they are durable.
+        saving: Saving,
     },
     /// Return the roots of the Merkle trees of virtual nodes. Answered by [`StorageAnswer::Roots`].
     Roots {

@@ -9,7 +9,7 @@ use quoit_simulated_cluster::{
 use quoit_storage::store::{Durability, StoreOptions};
 use quoit_storage::version::BUCKET_MS_BITS;
 
-use crate::plan::{Datacenters, Fault, Schedule, TableAction};
+use crate::plan::{Datacenters, Fault, Schedule};
 
 const CLUSTER: ClusterId = ClusterId(7);
 
@@ -73,7 +73,8 @@ pub(super) fn machine(at: usize, schedule: &Schedule) -> MachineLayout {
             siblings_max: usize::from(rarities.siblings_max),
             forget_after_ms: FORGET_AFTER_MS,
             durability: if is_periodic { Durability::Periodic } else { Durability::Group },
-            separate_bytes_min: separate_bytes_min(schedule, at),
+            // The tables of a run are small. They are separate on two of three machines, at once or after some writes.
+            separate_bytes_min: [1, 600, StoreOptions::default().separate_bytes_min][at % 3],
             ..StoreOptions::default()
         },
         notes_runs: is_periodic,
@@ -81,13 +82,6 @@ pub(super) fn machine(at: usize, schedule: &Schedule) -> MachineLayout {
         batch_requests_max: rarities.batch_requests_max as usize,
         peer_version: PEER_VERSION,
     }
-}
-
-/// The tables of a run are small. If it removes data, they are separate on two of three machines, at once or after some writes.
-fn separate_bytes_min(schedule: &Schedule, at: usize) -> u64 {
-    let has_drop = schedule.changes.iter().any(|change| change.action == TableAction::Drop);
-    let usual = StoreOptions::default().separate_bytes_min;
-    if has_drop || schedule.membership.is_planned() { [1, 600, usual][at % 3] } else { usual }
 }
 
 fn client(number: usize, schedule: &Schedule) -> ClientLayout {

@@ -90,7 +90,11 @@ impl Held {
 
     /// The head to cache for later writes; `None` if the key needs a read of the tables next time.
     pub(super) fn head(&self) -> Option<Head> {
-        let is_fit = !(self.is_marked || self.is_damaged || self.counts_mark || self.is_head);
+        let is_fit = !(self.is_incomplete
+            || self.is_marked
+            || self.is_damaged
+            || self.counts_mark
+            || self.is_head);
         match self.is_accepted {
             _ if !is_fit || self.set.is_empty() || self.flag.is_some() => None,
             true => Head::of_state(&self.set, self.era, self.label?),

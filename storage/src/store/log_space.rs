@@ -49,7 +49,7 @@ impl Writer {
     pub(super) fn may_use_reserve(&self, batch: &Batch) -> bool {
         let parts =
             batch.entries.iter().flat_map(|entry| [Some(&entry.record), entry.large_value()]);
-        let bytes: u64 = parts.flatten().map(|part| part.len() as u64).sum();
+        let bytes: u64 = parts.flatten().chain(&batch.repeated).map(|part| part.len() as u64).sum();
         let fits = |free: u64| free >= bytes + 2 * SHORT_SEGMENT_BYTES;
         !self.has_room() && (bytes == 0 || self.disk.free_bytes().is_some_and(fits))
     }

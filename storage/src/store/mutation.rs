@@ -64,6 +64,24 @@ pub enum Change {
     DropValue(Dot),
 }
 
+/// When merged mutations are durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Saving {
+    /// As the store's durability says.
+    Usual,
+    /// With their commit, also if the durability is `periodic`. For a sender that deletes its own copy afterwards.
+    Synced,
+    /// In a distrusted range perhaps only once it is trusted. For rows that are fetched again after a restart.
+    Ingested,
+}
+
+impl Saving {
+    /// [`Saving::Synced`] or [`Saving::Usual`].
+    pub fn synced_if(is_synced: bool) -> Self {
+        if is_synced { Self::Synced } else { Self::Usual }
+    }
+}
+
 /// The result of a mutation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MutationOutcome {

@@ -112,6 +112,7 @@ pub fn open(
         stand_in_bytes: 0,
         fallback_actors: BTreeMap::new(),
         masked_keys: 0,
+        unflushed: VecDeque::new(),
         paused_counts: BTreeMap::new(),
     };
     engine.want_separate(writer.digests.separate_tables());

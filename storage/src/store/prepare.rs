@@ -20,7 +20,7 @@ use super::mutation::UNREADABLE;
 use super::record::{DigestChange, KeyRecord, value_record};
 use super::vnodes::Vnodes;
 use super::writer::{BatchEntry, Writer};
-use super::{Change, Mutation, MutationOutcome};
+use super::{Change, Mutation, MutationOutcome, Saving};
 use crate::codec;
 use crate::digest;
 use crate::engine::{COPIED_BYTES_MAX, EngineError, Pressure};
@@ -47,6 +47,10 @@ pub(super) struct NewState {
     pub(super) is_accepted: bool,
     /// Whether the key needs an event afterwards (see `flags`).
     pub(super) flag: Option<Flag>,
+    /// Whether the log may do without the set (see `ingestion`).
+    pub(super) may_ingest: bool,
+    /// Whether the log needs the set even if it is the same as before.
+    pub(super) must_log: bool,
 }
 
 impl NewState {
@@ -59,6 +63,8 @@ impl NewState {
             is_marked: false,
             is_accepted: false,
             flag: None,
+            may_ingest: false,
+            must_log: false,
         }
     }
 }
@@ -68,6 +74,22 @@ impl Writer {
     /// acknowledged before [`Writer::commit`] has returned, not even a mutation that changed nothing: its answer may
     /// rest on an uncommitted change of the same batch.
     pub fn prepare(&mut self, mutation: Mutation) -> MutationOutcome {
+        self.prepare_as(mutation, Saving::Usual)
+    }
+
+    /// Does [`Writer::prepare`] for each mutation.
+    pub fn prepare_all(
+        &mut self,
+        mutations: Vec<Mutation>,
+        saving: Saving,
+    ) -> Vec<MutationOutcome> {
+        if saving == Saving::Synced {
+            self.sync_next();
+        }
+        mutations.into_iter().map(|mutation| self.prepare_as(mutation, saving)).collect()
+    }
+
+    fn prepare_as(&mut self, mutation: Mutation, saving: Saving) -> MutationOutcome {
         if let Err(reason) = self.check_writable() {
             return MutationOutcome::Refused(reason);
         }
@@ -90,8 +112,12 @@ impl Writer {
         let Ok(held) = self.held(&mutation.key, mutation.placement) else {
             return MutationOutcome::Refused(UNREADABLE);
         };
+        let may_ingest = saving == Saving::Ingested && self.may_ingest(&mutation, &held);
+        let must_log = saving != Saving::Ingested && self.may_be_unlogged(&held);
         match self.admitted_state(&mutation, &held) {
-            Ok(new_state) => self.stage(&mutation, &held, new_state),
+            Ok(new_state) => {
+                self.stage(&mutation, &held, NewState { may_ingest, must_log, ..new_state })
+            }
             Err(outcome) => outcome,
         }
     }
@@ -236,6 +262,7 @@ impl Writer {
             // The trace of an expired value has come.
             || new_state.set.value_bytes() < held.set.value_bytes()
             || new_state.flag != held.flag
+            || new_state.must_log
             || !new_state.new_values.is_empty();
         if changes {
             self.put(key.clone(), *placement, marked.as_ref().unwrap_or(held), new_state)
@@ -453,7 +480,8 @@ impl Writer {
         before: &Held,
         new_state: NewState,
     ) -> Bytes {
-        let NewState { set, completes, new_values, is_accepted, flag, .. } = new_state;
+        let NewState { set, completes, new_values, is_accepted, flag, may_ingest, .. } = new_state;
+        let entry_count = self.batch.entries.len();
         if before.is_damaged {
             // From now on the key has a readable record, which does not tell that it has held another state.
             let lease = self.pending_lease();
@@ -491,11 +519,14 @@ impl Writer {
         let standing = Standing { incomplete: is_marked, placement: label, era, flag };
         let record = KeyRecord::new(&key, &change, standing, &set, is_gone, &mut self.record_block);
         let encoded = record.set();
+        let is_ingested = may_ingest && !is_gone && self.batch.entries.len() == entry_count;
+        self.batch.has_ingested |= is_ingested;
         self.batch.entries.push(BatchEntry {
             key: key.clone(),
             value: record.sealed(),
             record: record.bytes,
             digest_change: Some((label, change)),
+            is_ingested,
         });
         // In a head all values look out-of-line, but a key with real out-of-line values has no head.
         let old_values = before.set.out_of_line().filter(|_| !before.is_head);
@@ -530,7 +561,13 @@ impl Writer {
         if at.is_out_of_line() && !at.is_for_others() {
             self.batch.values.insert(at.clone(), value.clone());
         }
-        self.batch.entries.push(BatchEntry { key: at, record, value, digest_change: None });
+        self.batch.entries.push(BatchEntry {
+            key: at,
+            record,
+            value,
+            digest_change: None,
+            is_ingested: false,
+        });
     }
 
     /// Marks a key as incomplete: writes under it may have been lost.

@@ -18,6 +18,7 @@
 //!                    | for each, ascending: u32 virtual node
 //!   12, count:       a step of the count of a separate table (see `record::separate`)
 //!   13, masks:       the removal of separate tables, or of their virtual nodes (see `record::separate`)
+//!   14, ingested:    the keys of rows that are not logged (see `record::separate`)
 //!
 //! change of the digests: u64 XOR of the leaf | i8 live keys | i8 tombstones | i64 bytes
 //!                    | u32 buckets, for each: u64 end, u64 XOR, i32 pairs
@@ -48,11 +49,11 @@ use super::masks::Masking;
 use crate::codec;
 use crate::digest::{BUCKET_BYTES, BucketDelta, Count, Delta, Digests};
 use crate::layout::StoredKey;
-use crate::stored::{Era, Standing};
+use crate::stored::{Era, Standing, Stored};
 use crate::version::SiblingSet;
 
 pub(crate) use check::check_record;
-pub(super) use separate::{count_record, masks_record};
+pub(super) use separate::{count_record, ingested_record, masks_record};
 
 const KIND_LEASE: u8 = 2;
 const KIND_VALUE: u8 = 4;
@@ -65,6 +66,7 @@ const KIND_LOST_KEYS: u8 = 10;
 const KIND_DISTRUST: u8 = 11;
 const KIND_COUNT: u8 = 12;
 const KIND_MASKS: u8 = 13;
+const KIND_INGESTED: u8 = 14;
 const OVER_DAMAGE: u8 = 1;
 const GONE: u8 = 2;
 const RELABELLED: u8 = 4;
@@ -112,6 +114,8 @@ pub(super) enum Record {
     Count(Count),
     /// Everything that came earlier is removed from separate tables, or from some of their virtual nodes.
     Masks(Vec<Masking>),
+    /// These keys were absent, and have got rows that only the tables have.
+    Ingested(Vec<StoredKey>),
 }
 
 /// What a key's record changes beside the key: the digests, and the receipts.
@@ -165,6 +169,7 @@ pub(super) enum DamagedRecord {
     Lease,
     Trust,
     Floor,
+    Ingested,
     /// Any record is possible, also the beginning of an era.
     Unknown,
 }
@@ -277,6 +282,16 @@ pub(super) fn value_record(at: &StoredKey, placement: Placement, value: Option<&
         None => put_head(KIND_VALUE_END, at.bytes(), placement, &mut out),
     }
     out.freeze()
+}
+
+/// Encodes a record of the set that a key has already; `None` if its envelope is damaged.
+pub(super) fn repeated_record(key: &StoredKey, sealed: &Bytes) -> Option<Bytes> {
+    let label = Stored::open(key.bytes(), sealed).ok()?.standing.placement;
+    let mut out = BytesMut::with_capacity(8 + key.bytes().len() + DELTA_BYTES + sealed.len());
+    put_head(KIND_KEY, key.bytes(), label, &mut out);
+    DigestChange::default().put(false, &mut out);
+    out.put_slice(sealed);
+    Some(out.freeze())
 }
 
 /// Encodes the record of a lease.
@@ -416,6 +431,7 @@ impl Record {
                     .then_some(Self::Value { at, bytes: (!is_end).then_some(rest) })
             }
             KIND_COUNT => separate::take_count(input).map(Self::Count),
+            KIND_INGESTED => separate::take_ingested(&input).map(Self::Ingested),
             KIND_MASKS => separate::take_masks(input).map(Self::Masks),
             _ => None,
         }
@@ -431,6 +447,7 @@ impl DamagedRecord {
             LEASE_BYTES => Self::Lease,
             TRUST_BYTES => Self::Trust,
             FLOOR_BYTES => Self::Floor,
+            _ if separate::is_ingested(payload) => Self::Ingested,
             _ => match record_key(payload) {
                 Some((key, placement, _)) => Self::Key { key, placement },
                 None => Self::Unknown,

@@ -17,6 +17,7 @@ use quoit_ring::{Placement, Token};
 use super::StoreOptions;
 use super::checkpoint::{CHECKPOINT_FILE, CHECKPOINT_FORMAT, Checkpoint, CheckpointError};
 use super::held::Held;
+use super::ingestion::{Uncounted, count_whole};
 use super::masks::Masking;
 use super::record::{DamagedRecord, Record};
 use super::report::{OpenError, StoreReport};
@@ -52,6 +53,7 @@ pub(super) struct Replay<'a> {
     /// The loaded checkpoint, with the effects of all records so far.
     checkpoint: Checkpoint,
     journal: Journal,
+    uncounted: Uncounted,
     /// Keys whose last record is damaged, with their placements.
     incomplete: BTreeMap<StoredKey, Placement>,
     /// Out-of-line values whose last record is damaged, with their placements.
@@ -105,6 +107,7 @@ impl<'a> Replay<'a> {
             had_checkpoint: true,
             checkpoint: Checkpoint::new(options.vnodes),
             journal: Journal::new(options.memory_bytes_max),
+            uncounted: Uncounted::default(),
             incomplete: BTreeMap::new(),
             lost_values: BTreeMap::new(),
             lost_rows: BTreeSet::new(),
@@ -218,7 +221,10 @@ impl<'a> Replay<'a> {
             Record::Key { key, placement, change, sealed } => {
                 // The digests are a sum of changes, so each change must be applied exactly once. The checkpoint
                 // contains those up to its own sequence.
-                if sequence > self.checkpoint.sequence {
+                if self.uncounted.0.remove(&key) {
+                    let counted = count_whole(&key, sealed.as_ref(), &mut self.checkpoint.digests);
+                    self.checkpoint.recount_due |= counted.is_none();
+                } else if sequence > self.checkpoint.sequence {
                     change.apply(&key, placement, &mut self.checkpoint.digests);
                     self.checkpoint.recount_due |= change.over_damage;
                 }
@@ -269,8 +275,20 @@ impl<'a> Replay<'a> {
             }
             Record::Count(step) => {
                 if sequence > self.checkpoint.sequence {
+                    // The table has gone back to the shared leaves since it ingested these keys.
+                    self.checkpoint.recount_due |=
+                        self.uncounted.0.iter().any(|key| key.table() == step.table);
                     self.checkpoint.digests.count(&step, self.checkpoint.vnodes.count());
                 }
+            }
+            Record::Ingested(keys) => {
+                // On a full disk, the files may have dropped an earlier removal because of the row.
+                let removal = |key: &StoredKey| Change { key: key.bytes().clone(), value: None };
+                let removals = keys.iter().map(removal).collect();
+                if sequence > self.checkpoint.sequence {
+                    self.uncounted.0.extend(keys);
+                }
+                self.insert(removals, sequence);
             }
             Record::Masks(maskings) => self.take_masks(sequence, &maskings),
         }
@@ -315,7 +333,12 @@ impl<'a> Replay<'a> {
             && let Some(closed) = self.engine.rotate()
         {
             // The checkpoint has the effects of exactly the records that the closed memtable ends with.
-            self.closed.push(Checkpoint { sequence: closed, ..self.checkpoint.clone() });
+            let recount_due = self.checkpoint.recount_due || !self.uncounted.0.is_empty();
+            self.closed.push(Checkpoint {
+                sequence: closed,
+                recount_due,
+                ..self.checkpoint.clone()
+            });
             self.flush()?;
             if self.unflushed == 0 {
                 self.compact();
@@ -421,6 +444,9 @@ impl<'a> Replay<'a> {
                 "{damaged}: it raised the floor of a virtual node, which is raised again after the \
                  next settle round"
             )),
+            DamagedRecord::Ingested => self.report.damage.push(format!(
+                "{damaged}: it listed keys of a refill or a move; all keys are counted again"
+            )),
             DamagedRecord::Unknown => {
                 self.distrust(&format!("{damaged} and its key is unknown"));
             }
@@ -440,6 +466,8 @@ impl<'a> Replay<'a> {
         }
         self.report_log(recovery);
         self.find_keys_of_lost_values();
+        let counted = self.uncounted.count_all(self.engine, &mut self.checkpoint.digests);
+        self.checkpoint.recount_due |= counted.is_none();
         // Nothing here tells the rows of such a state, so a query would miss its item without knowing.
         if self.incomplete.keys().any(|key| self.lost_rows.contains(&key.token())) {
             self.distrust("a state was lost together with a row of a local index");

@@ -13,6 +13,7 @@ mod frozen;
 mod full_disk;
 mod heads;
 mod hints;
+mod ingestion;
 pub(super) mod interleavings;
 mod labels;
 mod loss;

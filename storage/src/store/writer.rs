@@ -15,11 +15,12 @@ use super::distrust::PlacementSet;
 use super::due::Fronts;
 use super::heads::Heads;
 use super::held::Held;
+use super::ingestion::Unflushed;
 use super::lost_keys::KeyRanges;
 use super::promises::Promises;
 use super::record::{
-    DigestChange, count_record, distrust_record, era_record, floor_record, lease_record,
-    lost_keys_record, trust_record,
+    DigestChange, count_record, distrust_record, era_record, floor_record, ingested_record,
+    lease_record, lost_keys_record, trust_record,
 };
 use super::stand_in_data::StandInChanges;
 use super::vnodes::Vnodes;
@@ -74,6 +75,8 @@ pub(super) struct BatchEntry {
     pub(super) value: Option<Bytes>,
     /// The placement of the key's table and the change of its digests. `None` if the entry is no key's set.
     pub(super) digest_change: Option<(Placement, DigestChange)>,
+    /// Whether the log gets only the key (see `ingestion`).
+    pub(super) is_ingested: bool,
 }
 
 impl BatchEntry {
@@ -102,6 +105,7 @@ pub struct Writer {
     pub(super) digests: Digests,
     pub(super) trees: Trees,
     pub(super) journal: Journal,
+    pub(super) unflushed: Unflushed,
     /// The digests count pairs that were damaged and then overwritten. The next start computes them anew from the
     /// tables.
     pub(super) recount_due: bool,
@@ -147,7 +151,10 @@ pub(super) struct Batch {
     /// The changes for the journal.
     pub(super) notes: Vec<(StoredKey, Note)>,
     lease: Option<HybridTime>,
-    /// Records about whole virtual nodes. They come first in the batch. So if a crash cuts off its end, the log has no
+    pub(super) has_ingested: bool,
+    /// Records of rows that earlier batches have ingested. They come before the trust that relies on them.
+    pub(super) repeated: Vec<Bytes>,
+    /// Records about whole virtual nodes. They come before the entries. So if a crash cuts off its end, the log has no
     /// key of an era without the beginning of that era.
     pub(super) vnode_records: Vec<Bytes>,
     /// A step of a count. It describes the last commit, so it comes before the entries.
@@ -170,6 +177,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    fn ingested_keys(&self) -> impl Iterator<Item = &StoredKey> {
+        self.entries.iter().filter(|entry| entry.is_ingested).map(|entry| &entry.key)
+    }
+
     fn is_empty(&self) -> bool {
         self.entries.is_empty()
             && self.lease.is_none()
@@ -242,6 +253,7 @@ impl Writer {
         let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
         if vnodes.trust(vnode, except) {
             let record = trust_record(vnodes.era(), vnode, except);
+            self.log_ingested(vnode);
             // Neither refills nor moves copy receipts.
             self.note_gap(Some(vnode));
             self.batch.vnode_records.push(record);
@@ -320,7 +332,8 @@ impl Writer {
             self.free_log_space();
             return synced;
         }
-        let last = match self.append(&batch) {
+        let ingested = batch.has_ingested.then(|| ingested_record(batch.ingested_keys()));
+        let last = match self.append(&batch, ingested.as_ref()) {
             Ok(last) => last,
             Err(LogError::Full(error)) => {
                 // The sets with these dots may have gone to other replicas already, and this node now forgets them
@@ -338,17 +351,22 @@ impl Writer {
         {
             return Err(self.poison(&error));
         }
+        self.forget_flushed();
+        if let Some(record) = ingested {
+            self.on_ingested(record, batch.ingested_keys(), last);
+        }
         self.publish(batch, last)
     }
 
     /// Writes a batch to the log, in the order that [`Batch`] describes.
-    fn append(&mut self, batch: &Batch) -> Result<Sequence, LogError> {
+    fn append(&mut self, batch: &Batch, ingested: Option<&Bytes>) -> Result<Sequence, LogError> {
         let (count, lease) =
             (batch.count.as_ref().map(count_record), batch.lease.map(lease_record));
         let records = || {
-            let entries =
-                batch.entries.iter().map(|entry| (&entry.record[..], entry.large_value()));
-            let first = batch.vnode_records.iter().chain(&count).map(|record| (&record[..], None));
+            let logged = batch.entries.iter().filter(|entry| !entry.is_ingested);
+            let entries = logged.map(|entry| (&entry.record[..], entry.large_value()));
+            let first = batch.repeated.iter().chain(&batch.vnode_records).chain(&count);
+            let first = first.chain(ingested).map(|record| (&record[..], None));
             first.chain(entries).chain(lease.as_deref().map(|record| (record, None)))
         };
         let mut appended = self.log.append_with_values(records());

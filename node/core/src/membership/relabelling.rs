@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quoit_ring::layout::{Change, Rescaling, Stage};
 use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, TableId, VnodeIndex};
 use quoit_storage::layout::{StoredKey, vnode_range};
-use quoit_storage::store::{self, LabelSearch, Mislabelled, Mutation, MutationOutcome};
+use quoit_storage::store::{self, LabelSearch, Mislabelled, Mutation, MutationOutcome, Saving};
 
 use super::waits::Wait;
 use crate::cluster::Cluster;
@@ -249,7 +249,7 @@ impl Relabelling {
         if mutations.is_empty() {
             return self.end_step(turn.instant());
         }
-        self.ask(StorageRequest::ApplyMany { mutations, is_synced: true }, transfers, turn);
+        self.ask(StorageRequest::ApplyMany { mutations, saving: Saving::Synced }, transfers, turn);
     }
 
     fn end_step(&mut self, now: Instant) {

@@ -4,7 +4,7 @@
 use quoit_ring::layout::Mark;
 use quoit_ring::{ConflictPolicy, NodeId, VnodeIndex};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, Mutation, MutationOutcome};
+use quoit_storage::store::{Change, Mutation, MutationOutcome, Saving};
 
 use super::{NodeCore, turn};
 use crate::cluster::record::OwnSteps;
@@ -48,7 +48,8 @@ impl NodeCore {
                 change: Change::DropDamaged,
                 values: Vec::new(),
             };
-            let request = StorageRequest::ApplyMany { mutations: vec![mutation], is_synced: true };
+            let request =
+                StorageRequest::ApplyMany { mutations: vec![mutation], saving: Saving::Synced };
             let mut turn = turn!(self, now, effects);
             if !turn.is_storage_full() {
                 turn.outbox.ask_storage_for_core(CoreTask::DropFragment { vnode, seat }, request);

@@ -25,7 +25,7 @@ use quoit_protocol::status::ScrubStatus;
 use quoit_ring::{ClusterRecord, Placement, ShardId, Table, VnodeIndex};
 use quoit_storage::digest::first_token;
 use quoit_storage::layout::{StoredKey, token_of};
-use quoit_storage::store::{Change, Mutation, ReadErrors, ScrubStep, Scrubbed};
+use quoit_storage::store::{Change, Mutation, ReadErrors, Saving, ScrubStep, Scrubbed};
 use quoit_storage::version::Dot;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -474,7 +474,7 @@ fn delete_misplaced(fragments: Vec<StoredKey>, turn: &mut Turn<'_>) {
     };
     let mutations = Vec::from_iter(fragments.into_iter().filter_map(mutation));
     if !mutations.is_empty() {
-        let request = StorageRequest::ApplyMany { mutations, is_synced: false };
+        let request = StorageRequest::ApplyMany { mutations, saving: Saving::Usual };
         turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
     }
 }
@@ -496,7 +496,7 @@ fn delete_strays(strays: Vec<(StoredKey, Dot)>, turn: &mut Turn<'_>) {
         }
     };
     let mutations = strays.into_iter().map(mutation).collect();
-    let request = StorageRequest::ApplyMany { mutations, is_synced: false };
+    let request = StorageRequest::ApplyMany { mutations, saving: Saving::Usual };
     turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
 }
 

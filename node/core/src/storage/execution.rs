@@ -243,12 +243,8 @@ impl StorageRequest {
                     StorageAnswer::FallbackWritten { primary, key, hint, outcome: Ok(outcome) },
                 )
             }
-            Self::ApplyMany { mutations, is_synced } => {
-                if is_synced {
-                    writer.sync_next();
-                }
-                let outcomes = mutations.into_iter().map(|mutation| writer.prepare(mutation));
-                (None, StorageAnswer::AppliedMany(outcomes.collect()))
+            Self::ApplyMany { mutations, saving } => {
+                (None, StorageAnswer::AppliedMany(writer.prepare_all(mutations, saving)))
             }
             Self::Roots { placement, vnodes } => {
                 (None, StorageAnswer::Roots(writer.roots(placement, &vnodes)))
@@ -300,6 +296,10 @@ impl StorageRequest {
             // loss first, and decide again.
             Self::Trust { .. } if writer.has_unconfirmed_loss() => {
                 let reason = "a part of the tables was lost meanwhile".to_owned();
+                (None, StorageAnswer::Saved(Err(reason)))
+            }
+            Self::Trust { vnode, .. } if writer.flushes_before_trust(vnode) => {
+                let reason = "the disk is full, and copied data waits for its flush".to_owned();
                 (None, StorageAnswer::Saved(Err(reason)))
             }
             Self::NoteLoss => {

@@ -52,14 +52,14 @@ impl Slices {
                 self.sliced_left = SLICED_AFTER_WRITE;
                 return Some((tag, request, until));
             }
-            StorageRequest::ApplyMany { mutations, is_synced }
+            StorageRequest::ApplyMany { mutations, saving }
                 if is_repair && self.sliced_left > 0 && !mutations.is_empty() =>
             {
                 let slices = self.cut(mutations);
                 self.sliced_left = self.sliced_left.saturating_sub(slices.len());
                 self.merges.push((tag, slices.len(), StorageAnswer::AppliedMany(Vec::new())));
                 self.waiting.extend(slices.into_iter().map(|(mutations, bytes)| {
-                    ((tag, StorageRequest::ApplyMany { mutations, is_synced }, until), bytes)
+                    ((tag, StorageRequest::ApplyMany { mutations, saving }, until), bytes)
                 }));
             }
             _ if self.waiting.is_empty() || may_overtake(&request) => {
@@ -170,7 +170,10 @@ mod tests {
     fn with_three_slices() -> Slices {
         let mut slices = Slices::new(ROW_BYTES_MIN);
         write(&mut slices);
-        let merge = StorageRequest::ApplyMany { mutations: vec![mutation(); 3], is_synced: false };
+        let merge = StorageRequest::ApplyMany {
+            mutations: vec![mutation(); 3],
+            saving: quoit_storage::store::Saving::Usual,
+        };
         assert_eq!(ask(&mut slices, REPAIR, merge), [REPAIR]);
         slices
     }

@@ -1,6 +1,7 @@
 //! Repair with much data and over a distance: the bytes that it reads and sends, and its rate in virtual time.
 
 mod costs;
+mod ingestion;
 mod parts;
 mod rates;
 
@@ -28,7 +29,11 @@ fn real_rates(config: &mut CoreConfig) {
 
 impl Bulk {
     fn new(world: World, partitions: usize) -> Self {
-        let (mut world, table) = world.and_table(options(ConflictPolicy::Latest));
+        Self::with_policy(world, partitions, ConflictPolicy::Latest)
+    }
+
+    fn with_policy(world: World, partitions: usize, policy: ConflictPolicy) -> Self {
+        let (mut world, table) = world.and_table(options(policy));
         let other = world.table("other", options(ConflictPolicy::Latest));
         Self { world, table, other, partitions }
     }

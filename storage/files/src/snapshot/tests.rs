@@ -28,13 +28,18 @@ struct Node {
 }
 
 fn open(directory: &Path) -> Node {
+    open_with(directory, 64 << 10)
+}
+
+/// Opens a store with memtables and segments of this size.
+fn open_with(directory: &Path, bytes: u64) -> Node {
     let disk = Arc::new(FileDisk::open(directory).unwrap());
     let tables = Tables::open(&directory.join("tables"), TablesOptions::default()).unwrap().0;
     let tables = Arc::new(tables);
     let options = StoreOptions {
         vnodes: VnodeCount::new(4).unwrap(),
-        memory_bytes_max: 64 << 10,
-        segment_bytes: 64 << 10,
+        memory_bytes_max: bytes,
+        segment_bytes: bytes,
         ..Default::default()
     };
     let opened = store::open(disk, tables.clone(), options, None, 5).unwrap();

@@ -28,6 +28,8 @@ impl Writer {
         let held = Held { is_incomplete: true, ..held };
         match self.admitted_state(&mutation, &held) {
             Ok(new_state) => {
+                let new_state =
+                    super::NewState { must_log: self.may_be_unlogged(&held), ..new_state };
                 MutationOutcome::Merged(self.put_if_changed(&mutation, &held, new_state))
             }
             // The merge would drop the newest pair, because it was deleted elsewhere.

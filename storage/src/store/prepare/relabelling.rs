@@ -29,6 +29,7 @@ impl Writer {
         let record =
             KeyRecord::new(&key, &change, standing, &held.set, false, &mut self.record_block);
         self.batch.entries.push(BatchEntry {
+            is_ingested: false,
             key: key.clone(),
             value: record.sealed(),
             record: record.bytes,

@@ -27,6 +27,7 @@ pub(crate) fn check_record(payload: &Bytes) {
         Record::LostKeys(era, vnode, keys) => lost_keys_record(*era, *vnode, keys),
         Record::Floor(vnode, floor) => floor_record(*vnode, *floor),
         Record::Count(step) => count_record(step),
+        Record::Ingested(keys) => super::ingested_record(keys.iter()),
         Record::Masks(maskings) => masks_record(maskings),
         Record::Value { at, bytes } => {
             let (_, placement, _) = record_key(payload).expect("it was read");

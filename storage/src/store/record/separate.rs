@@ -5,15 +5,20 @@
 //!            | u32 entries, for each: u8 placement | u16 leaf | the change of the digests
 //! 13, masks: u64 zero | u32 tables, at least 1, for each: u32 table | u32 virtual nodes (0: the whole table)
 //!            | for each, ascending: u32 virtual node
+//! 14, ingested: the 16 bytes of [`INGESTED_MARK`] | u32 keys, for each: u16 length, stored key
 //! ```
-//! With the zeros, both are longer than the records that are recognised by their length. So damage in them is a loss of
+//! All are longer than the records that are recognised by their length. So damage in a count or in masks is a loss of
 //! unknown extent.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{Placement, TableId, VnodeIndex};
 
-use super::{KIND_COUNT, KIND_MASKS, Masking, put_delta, take_delta};
+use super::{KIND_COUNT, KIND_INGESTED, KIND_MASKS, Masking, put_delta, take_delta};
 use crate::digest::{Count, LeafCount};
+use crate::layout::StoredKey;
+
+/// Tells a record of ingested rows even if its keys are damaged.
+const INGESTED_MARK: &[u8] = b"keys of ingested";
 
 /// Encodes the record of a step of a count.
 pub(in crate::store) fn count_record(step: &Count) -> Bytes {
@@ -41,6 +46,25 @@ pub(in crate::store) fn masks_record(maskings: &[Masking]) -> Bytes {
         vnodes.iter().for_each(|vnode| out.put_u32_le(vnode.0));
     }
     out.freeze()
+}
+
+/// Encodes the record of ingested rows.
+pub(in crate::store) fn ingested_record<'a>(keys: impl Iterator<Item = &'a StoredKey>) -> Bytes {
+    let (mut out, keys) = (BytesMut::from(&[KIND_INGESTED][..]), Vec::from_iter(keys));
+    out.put_slice(INGESTED_MARK);
+    put_length(keys.len(), &mut out);
+    keys.iter().for_each(|key| put_key(key.bytes(), &mut out));
+    out.freeze()
+}
+
+pub(super) fn is_ingested(payload: &[u8]) -> bool {
+    matches!(payload, [KIND_INGESTED, rest @ ..] if rest.starts_with(INGESTED_MARK))
+}
+
+pub(super) fn take_ingested(input: &Bytes) -> Option<Vec<StoredKey>> {
+    let input = &mut input.slice_ref(input.strip_prefix(INGESTED_MARK)?);
+    let keys = take_many(input, |input| StoredKey::from_bytes(take_key(input)?).ok())?;
+    input.is_empty().then_some(keys)
 }
 
 pub(super) fn take_count(mut input: Bytes) -> Option<Count> {

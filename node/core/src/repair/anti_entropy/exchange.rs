@@ -20,6 +20,7 @@ use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
 use super::job::{
     Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_changes, bytes_of_row,
+    saving_of,
 };
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
@@ -392,7 +393,8 @@ impl Exchange {
             return self.begin_work(context, turn);
         };
         *pending = PendingRequest::default();
-        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal })?;
+        let saving = saving_of(record, turn);
+        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal, saving })?;
         self.unknown.append(&mut job.unknown);
         self.is_blocked |= job.is_blocked;
         self.execute(vnode, step, context, turn);

@@ -17,7 +17,7 @@ use quoit_storage::digest::leaves_of;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::store::{
     self, Change, ChangeSearch, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Root,
-    Row,
+    Row, Saving,
 };
 use quoit_storage::version::SiblingSet;
 
@@ -243,7 +243,7 @@ impl ExchangeRequest {
                 let mutations = mutations.ok_or(NotServed::Malformed("an invalid row"))?;
                 // A former owner deletes its copy after this answer.
                 let is_synced = !record.is_primary(from, vnode, head.placement);
-                Ok(StorageRequest::ApplyMany { mutations, is_synced })
+                Ok(StorageRequest::ApplyMany { mutations, saving: Saving::synced_if(is_synced) })
             }
             Self::HandOver(message) => {
                 if message.rows.len() > ROWS_MAX {
@@ -280,7 +280,7 @@ impl ExchangeRequest {
                     }
                     mutations.push(mutation);
                 }
-                Ok(StorageRequest::ApplyMany { mutations, is_synced })
+                Ok(StorageRequest::ApplyMany { mutations, saving: Saving::synced_if(is_synced) })
             }
         }
     }

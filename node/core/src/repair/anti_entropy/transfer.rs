@@ -27,7 +27,7 @@ use quoit_storage::store::Root;
 use self::copied::Copied;
 use self::large_sets::{LARGE_SETS_MAX, LargeSets};
 pub(crate) use super::job::JobResult;
-use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row};
+use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row, saving_of};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
 use super::{
@@ -447,7 +447,8 @@ impl Transfers {
         let Some(job) = &mut transfer.job else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
-        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal })?;
+        let saving = saving_of(record, turn);
+        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal, saving })?;
         self.given_up
             .extend((job.is_damage_accepted && job.has_seen_damage).then_some(id.placement));
         let unknown = std::mem::take(&mut job.unknown);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quoit_ring::{NodeId, Placement};
 use quoit_storage::layout::HintKind;
-use quoit_storage::store::{Hint, Mutation, Row};
+use quoit_storage::store::{Hint, Mutation, Row, Saving};
 
 use super::Handoff;
 use super::delivery::{Delivery, State};
@@ -129,7 +129,7 @@ impl Handoff {
         let mutations: Option<Vec<Mutation>> = rows.into_iter().map(mutation).collect();
         let Some(mutations) = mutations else { return pass.fail_step(hints) };
         // The stand-ins are deleted after this.
-        let request = StorageRequest::ApplyMany { mutations, is_synced: true };
+        let request = StorageRequest::ApplyMany { mutations, saving: Saving::Synced };
         turn.outbox.ask_storage_for_core(CoreTask::Handoff { queue }, request);
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quoit_ring::{Placement, Table, VnodeIndex};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, Found, Mutation, Portion};
+use quoit_storage::store::{Change, Found, Mutation, Portion, Saving};
 
 use crate::cluster::Cluster;
 use crate::event::{CoreTask, StorageRequest};
@@ -120,7 +120,7 @@ impl DamagedKeys {
             }
         }
         if !mutations.is_empty() {
-            let request = StorageRequest::ApplyMany { mutations, is_synced: true };
+            let request = StorageRequest::ApplyMany { mutations, saving: Saving::Synced };
             turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
         }
     }

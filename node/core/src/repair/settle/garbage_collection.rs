@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, Placement, VnodeIndex};
-use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome};
+use quoit_storage::store::{Change, Collectible, Mutation, MutationOutcome, Saving};
 
 use super::{Request, Settling};
 use crate::event::StorageRequest;
@@ -140,7 +140,7 @@ impl Settling {
         let number = self.number(Request::Collect);
         turn.outbox.ask_storage_settling(
             number,
-            StorageRequest::ApplyMany { mutations, is_synced: false },
+            StorageRequest::ApplyMany { mutations, saving: Saving::Usual },
         );
     }
 

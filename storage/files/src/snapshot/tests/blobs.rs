@@ -177,3 +177,26 @@ fn an_error_that_says_nothing_about_the_data_is_no_damage() {
     fs::rename(&aside, &blob).unwrap();
     assert_eq!(scrub(&node, usize::MAX).damaged, []);
 }
+
+#[test]
+fn a_snapshot_of_values_that_stayed_in_their_segments_outlasts_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = open_with(directory.path(), 2 << 20);
+    (0..8).for_each(|number| write(&mut node, number..number + 1, false));
+    let (snapshots, frozen) =
+        (Snapshots::new(&directory.path().join("snapshots")), freeze(&mut node));
+    let mut paths = frozen.1.tables.iter().map(|file| frozen.1.directory.join(&file.name));
+    assert!(paths.any(|path| fs::read(path).unwrap().starts_with(b"QUOITLOG")));
+    snapshots.create(manifest("a"), &[store(&frozen)]).unwrap();
+    for number in 8..20 {
+        write(&mut node, number..number + 1, false);
+        freeze(&mut node);
+    }
+    let snapshot = Snapshot::open(&snapshots.folder(&name("a"))).unwrap();
+    assert_eq!(snapshot.verify(&mut |_| {}), []);
+    let frozen = snapshot.read(&TablesOptions::default()).unwrap();
+    for number in 0..8 {
+        let (version, value) = large(number);
+        assert!(frozen.value(&key(number), &version).unwrap() == Some(value.bytes));
+    }
+}

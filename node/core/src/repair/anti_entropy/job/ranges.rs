@@ -260,7 +260,7 @@ impl Job {
             return Ok(self.gather(to_push, context));
         }
         self.state = State::Merging(Merging { merged, to_push });
-        Ok(Step::Storage(StorageRequest::ApplyMany { mutations, is_synced: false }))
+        Ok(Step::Storage(StorageRequest::ApplyMany { mutations, saving: context.saving }))
     }
 
     /// The peer's rows were merged here. Where the result is not what the peer has sent, the peer needs it too.

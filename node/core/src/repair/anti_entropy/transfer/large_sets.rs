@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quoit_ring::HybridTime;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{MutationOutcome, Row};
+use quoit_storage::store::{MutationOutcome, Row, Saving};
 
 use super::{Purpose, Transfer, TransferId, Transfers};
 use crate::event::{StorageAnswer, StorageRequest};
@@ -232,7 +232,7 @@ impl Transfers {
         match mutation_of(record, id.vnode, id.placement, row, authority) {
             Some(mutation) => {
                 let mutations = vec![mutation];
-                let request = StorageRequest::ApplyMany { mutations, is_synced: false };
+                let request = StorageRequest::ApplyMany { mutations, saving: Saving::Usual };
                 self.ask_storage(id, request, turn);
             }
             None => self.end_set(id, false, turn, pacing),

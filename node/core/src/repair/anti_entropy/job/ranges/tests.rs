@@ -1,4 +1,5 @@
 use quoit_ring::{TableId, VnodeIndex};
+use quoit_storage::store::Saving;
 
 use super::*;
 use crate::messages::peer::RepairHead;
@@ -30,7 +31,7 @@ fn context(record: &ClusterRecord) -> JobContext<'_> {
         deadline_ms: 1_000,
         configuration: None,
     };
-    JobContext { record, head, bytes_max: 1_000, has_journal: true }
+    JobContext { record, head, bytes_max: 1_000, has_journal: true, saving: Saving::Usual }
 }
 
 fn key(record: &ClusterRecord, table: u32) -> StoredKey {
