@@ -117,7 +117,8 @@ impl UnacknowledgedWrites {
                 self.forget(id);
                 return;
             }
-        } else if !is_there {
+        } else if !is_there && *merged != Err(Refusal::Unreadable) {
+            // An incomplete replica stores the write, although it does not count.
             write.missed.push(from);
         }
         write.note_missed(turn, hints);

@@ -86,6 +86,8 @@ pub(crate) struct WriteOperation {
     sent_set: Option<Bytes>,
     /// Replicas that have refused this round because they follow another cluster record.
     other_record: Vec<NodeId>,
+    /// Replicas that have stored this round, but do not count. They need no hint.
+    incomplete: Vec<NodeId>,
     /// When the replicas that follow another cluster record are asked again.
     ask_again_at: Option<Instant>,
     /// Replicas that lack earlier out-of-line values of the set, and wait for this replica to read them.
@@ -160,6 +162,7 @@ impl WriteOperation {
             own_slot: None,
             sent_set: None,
             other_record: Vec::new(),
+            incomplete: Vec::new(),
             ask_again_at: None,
             awaiting_values: Vec::new(),
             supplied: Vec::new(),
@@ -193,7 +196,9 @@ impl WriteOperation {
         let waiting = |node: &NodeId| {
             self.tally.is_waiting(*node) && !self.partly_supplied.contains_key(node)
         };
-        let missed = |node: &NodeId| !waiting(node) && !self.tally.has_counted(*node);
+        let missed = |node: &NodeId| {
+            !waiting(node) && !self.tally.has_counted(*node) && !self.incomplete.contains(node)
+        };
         let missed: Vec<NodeId> = others().filter(missed).collect();
         let waiting_own = [own].into_iter().filter(waiting);
         let waiting: SmallVec<_> = waiting_own.chain(others().filter(waiting)).collect();
@@ -378,6 +383,7 @@ impl WriteOperation {
             }
             Err(refusal) => {
                 self.tally.refuse(from);
+                self.incomplete.extend((refusal == Refusal::Unreadable).then_some(from));
                 if refusal == Refusal::Unreadable
                     && !self.tally.is_learner(from)
                     && super::deserves_rebuild(&self.tally, turn)

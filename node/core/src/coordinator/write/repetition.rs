@@ -62,6 +62,7 @@ impl WriteOperation {
         self.supplied.clear();
         self.partly_supplied.clear();
         self.other_record.clear();
+        self.incomplete.clear();
         self.ask_again_at = None;
     }
 
