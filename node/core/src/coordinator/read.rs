@@ -351,7 +351,7 @@ impl ReadOperation {
             return self.conclude(turn, floors);
         }
         if self.tally.count(node) {
-            let set = self.take_values(set);
+            let set = self.take_values(set, node == turn.own());
             match self.phase {
                 Phase::Collecting | Phase::WritingBack { .. } => self.answers.push((node, set)),
                 Phase::Fetching { .. } => {

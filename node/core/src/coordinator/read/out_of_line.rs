@@ -15,10 +15,10 @@ use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
 impl ReadOperation {
-    /// Keeps the values of an answer, and returns its encoded set.
-    pub(super) fn take_values(&mut self, (set, values): WireSet) -> Bytes {
+    /// Keeps the values of an answer, and returns its encoded set. Only this node's replica is asked for parts.
+    pub(super) fn take_values(&mut self, (set, values): WireSet, is_own: bool) -> Bytes {
         for value in out_of_line_values(values) {
-            if super::part::is_part(&value, &set) {
+            if is_own && super::part::is_part(&value, &set) {
                 self.part = Some(Box::new(value));
             } else if !self.has_value(value.dot) {
                 self.values.push(value);
@@ -84,7 +84,7 @@ impl ReadOperation {
                 let brings_more = set.1.iter().any(|(time, actor, _)| {
                     !self.has_value(Dot { time: *time, actor: Actor(*actor) })
                 });
-                let set = self.take_values(set);
+                let set = self.take_values(set, false);
                 let is_same = |(other, before): &(NodeId, Bytes)| {
                     *other == node && codec::has_same_pairs(before, &set)
                 };
