@@ -98,7 +98,7 @@ pub struct RestoreArguments {
     #[arg(
         long,
         value_name = "KEYS",
-        default_value_t = 128,
+        default_value_t = 1_024,
         value_parser = clap::value_parser!(u16).range(1..=4_096)
     )]
     in_flight: u16,
