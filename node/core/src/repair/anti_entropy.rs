@@ -91,9 +91,9 @@ pub(super) const PEER_BUSY_MS: u64 = 1_000;
 const STEP_MS: u64 = 10_000;
 /// Minimum pause after an exchange that failed. A random part of up to the same length is added.
 const RETRY_MS: u64 = 5_000;
-/// Pause after an exchange in which promises have kept this replica from merging keys of `register` tables. There may be
-/// more such keys than rebuilds that run at a time, above all after a restart of this replica.
-const BLOCKED_MS: u64 = 1_000;
+/// Pause after the first exchange of a refill, and after one in which promises have kept this replica from merging keys of `register` tables.
+/// There may be more such keys than rebuilds that run at a time, above all after a restart of this replica.
+const AGAIN_MS: u64 = 1_000;
 /// Minimum pause between meeting a peer and the first exchange with it. A random part of up to the same length is
 /// added.
 const FIRST_MS: u64 = 2_000;
@@ -319,7 +319,12 @@ impl AntiEntropy {
                 busy_until: Instant::default(),
                 last: None,
                 wanted: None,
-                first_tries: 0,
+                // A wiped node may learn of its loss before it knows the members.
+                first_tries: if self.is_refilling && !turn.cluster.is_far(id) {
+                    schedule::FIRST_TRIES
+                } else {
+                    0
+                },
                 skips: 0,
             });
         }
@@ -433,8 +438,10 @@ impl AntiEntropy {
                 // apart.
                 let jitter = self.random.below(interval / 2 + 1);
                 let pause_ms = interval - interval / 4 + jitter;
-                peer.next_at = now.plus_ms(match exchange.is_blocked() {
-                    true => pause_ms.min(BLOCKED_MS),
+                // The first exchange of a refill brings the data and raises the floors. Only the next one counts.
+                let is_first = self.is_refilling && peer.first_tries > 0;
+                peer.next_at = now.plus_ms(match exchange.is_blocked() || is_first {
+                    true => pause_ms.min(AGAIN_MS),
                     false => pause_ms,
                 });
                 turn.observer.counters.exchanges += 1;

@@ -7,7 +7,7 @@ use crate::time::Instant;
 use crate::turn::Turn;
 
 /// Number of failed exchanges with a near peer after which a refill does not wait for it any more.
-const FIRST_TRIES: u8 = 3;
+pub(super) const FIRST_TRIES: u8 = 3;
 
 /// Which virtual nodes an exchange compares. The default is all of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

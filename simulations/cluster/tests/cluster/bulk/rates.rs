@@ -5,7 +5,7 @@ use quoit_ring::NodeId;
 
 use super::Bulk;
 use crate::membership::move_seat;
-use crate::world::{World, node};
+use crate::world::{World, node, repair_seldom};
 
 /// The default between datacenters.
 const RATE: u64 = 8 << 20;
@@ -70,4 +70,17 @@ fn the_move_of_a_single_virtual_node_reaches_its_rate() {
         move_seat(&mut bulk.world, vnode, learner);
         assert_rate(&mut bulk, learner, bytes);
     }
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_refill_that_has_raised_its_floors_does_not_wait_for_the_next_regular_exchange() {
+    let mut bulk = Bulk::new(World::with(4, 3, repair_seldom), usize::MAX);
+    bulk.write(0..100, 0);
+    bulk.world.run_ms(40 * 60_000);
+    bulk.write(0..100, 100);
+    bulk.world.wipe(node(3));
+    bulk.world.recover_all();
+    bulk.run_until(true, |it| it.held_bytes(node(3)) > 0);
+    assert!(bulk.run_until(true, |it| it.world.distrusted(node(3)) == 0) < 6.0);
 }
