@@ -21,7 +21,7 @@ KEYS = 20_000_000
 PORT = 26101
 HTTP_PORT = PORT + 100
 SETTINGS = {"QUOIT_LIMITS_MEMORY_MIB": "200", "QUOIT_REPAIR_HINT_MIB": "0"}
-LOAD = "--workload=a --distribution=uniform --rate=2000 --warm-up=0"
+LOAD = "--workload=a --distribution=uniform --rate=500 --warm-up=0"
 DOWN_SECONDS = 30
 STEP_SECONDS_MAX = 3600
 BATCH_KEYS = 1000
@@ -142,7 +142,7 @@ def main(program: str, folder: str, keys: str = str(KEYS)) -> None:
     with ExitStack() as stack:
         cluster = LargeCluster(stack, Path(program), Path(folder), int(keys))
         cluster.serve(1, 2, 3)
-        for step in (load, miss_writes, wipe, grow, delete):
+        for step in (load, wipe, miss_writes, grow, delete):
             step(cluster)
 
 
