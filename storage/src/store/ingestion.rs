@@ -43,7 +43,7 @@ impl Writer {
         let (Mutation { key, placement, change, .. }, vnodes) = (mutation, self.pending_vnodes());
         matches!(change, Change::Merge { rebuild: false, authority: Some(_), .. })
             && vnodes.trusted_from(key, Some(*placement)) > Era(0)
-            // Such a replica still takes part in rounds.
+            // After a power failure, the replica still votes for keys of `register` tables.
             && !vnodes.has_only_lost_power(key)
             && held.label.is_none()
             && !held.is_damaged
@@ -77,7 +77,7 @@ impl Writer {
                 unreachable!("this writer has made the record");
             };
             for key in keys.iter().filter(|key| self.vnodes.vnode_of(key.token()) == vnode) {
-                // What cannot be read is in a file by now.
+                // Only the read of a file can fail. Then the row was flushed, and needs no record.
                 let sealed = self.engine.get(key.bytes()).ok().flatten();
                 self.batch.repeated.extend(sealed.and_then(|it| repeated_record(key, &it)));
             }

@@ -71,7 +71,7 @@ pub enum Saving {
     Usual,
     /// With their commit, also if the durability is `periodic`. For a sender that deletes its own copy afterwards.
     Synced,
-    /// In a distrusted range perhaps only once it is trusted. For rows that are fetched again after a restart.
+    /// In a distrusted range, a crash may take them until the range is trusted. For rows that are fetched again after a restart.
     Ingested,
 }
 

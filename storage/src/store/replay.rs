@@ -282,7 +282,7 @@ impl<'a> Replay<'a> {
                 }
             }
             Record::Ingested(keys) => {
-                // On a full disk, the files may have dropped an earlier removal because of the row.
+                // A purge may have dropped the key's earlier removal, which the lost row had replaced. Repeat it, or an old set returns.
                 let removal = |key: &StoredKey| Change { key: key.bytes().clone(), value: None };
                 let removals = keys.iter().map(removal).collect();
                 if sequence > self.checkpoint.sequence {
