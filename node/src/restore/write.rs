@@ -26,7 +26,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 const TRANSFER_BYTES_MAX: u64 = 12 << 20;
 
 /// The table into which the rows of a table are written.
-#[derive(Clone)]
 pub(super) struct Target {
     pub(super) restoration: Restoration,
     /// Whether the restore has just created the table, so that it is empty.
@@ -106,13 +105,13 @@ enum Failure {
     Piece(quoit_volumes::Error),
 }
 
-type Write = Pin<Box<dyn Future<Output = Done> + Send>>;
+type Write<'a> = Pin<Box<dyn Future<Output = Done> + Send + 'a>>;
 
 /// Writes the rows of a restore.
 pub(super) struct Writer<'a> {
     targets: &'a BTreeMap<TableId, Target>,
     in_flight_max: usize,
-    in_flight: FuturesUnordered<Write>,
+    in_flight: FuturesUnordered<Write<'a>>,
     bytes_in_flight: usize,
     pub(super) tallies: BTreeMap<TableId, Tally>,
     pub(super) refusals: Refusals,
@@ -157,7 +156,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn take(&mut self, row: Row, progress: &mut Progress) -> Result<(), CommandError> {
-        let Some(target) = self.targets.get(&row.table).cloned() else { return Ok(()) };
+        let Some(target) = self.targets.get(&row.table) else { return Ok(()) };
         let bytes = row.weight();
         while !self.in_flight.is_empty()
             && (self.in_flight.len() >= self.in_flight_max
@@ -167,13 +166,15 @@ impl<'a> Writer<'a> {
         }
         self.bytes_in_flight += bytes;
         self.in_flight.push(Box::pin(async move {
+            // The futures of pieces and objects are large. Without their boxes, each plain key would copy that much.
             let result = match (&target.buckets, &target.volumes) {
-                (_, Some(volumes)) => volumes
-                    .copy(&row.key, row.values[0].bytes.clone())
+                (_, Some(volumes)) => Box::pin(volumes.copy(&row.key, row.values[0].bytes.clone()))
                     .await
                     .map(|()| true)
                     .map_err(Failure::Piece),
-                (Some(buckets), _) => buckets.restore(&row).await.map_err(Failure::Object),
+                (Some(buckets), _) => {
+                    Box::pin(buckets.restore(&row)).await.map_err(Failure::Object)
+                }
                 // A table that was just created is empty. Any other is read first, so that equal values are skipped.
                 (None, None) => target
                     .restoration

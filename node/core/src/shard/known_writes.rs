@@ -9,6 +9,9 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::messages::operation::OperationId;
 
+/// Mean number of write ids in each tree of [`KnownWrites::numbers`], once the maximum is remembered.
+const IDS_PER_TREE: usize = 6;
+
 /// The id under which a write is remembered: a hash of the write, keyed with the client's write id. So a different
 /// write with the same write id, from a session that drew the same random numbers, is not taken for a repetition.
 pub(crate) fn id_of(write: &Write) -> Option<WriteId> {
@@ -48,11 +51,10 @@ pub(crate) enum KnownWrite {
 
 /// The most recent writes with write ids.
 ///
-/// Write ids are random, so each search for one reads memory that is in no cache. For this reason the map with write
-/// ids is small, and every change searches it once.
+/// Write ids are random, so each level of a tree with them is in no cache. For this reason they are spread over many trees of one level.
 pub(crate) struct KnownWrites {
     /// The number of each write: its key in `writes`.
-    numbers: BTreeMap<WriteId, u64>,
+    numbers: Vec<BTreeMap<WriteId, u64>>,
     /// Oldest first.
     writes: BTreeMap<u64, (WriteId, KnownWrite)>,
     next_number: u64,
@@ -62,18 +64,20 @@ pub(crate) struct KnownWrites {
 impl KnownWrites {
     /// `writes_max` is the maximum number of remembered writes.
     pub(crate) fn new(writes_max: usize) -> Self {
-        Self { numbers: BTreeMap::new(), writes: BTreeMap::new(), next_number: 0, writes_max }
+        let numbers = vec![BTreeMap::new(); 1 + writes_max / IDS_PER_TREE];
+        Self { numbers, writes: BTreeMap::new(), next_number: 0, writes_max }
     }
 
     /// State of a write; `None` if it is unknown or forgotten.
     pub(crate) fn get(&self, id: WriteId) -> Option<&KnownWrite> {
-        let number = self.numbers.get(&id)?;
+        let number = self.numbers[self.tree_of(id)].get(&id)?;
         self.writes.get(number).map(|(_, known)| known)
     }
 
     /// Sets the state of a write. The write becomes the newest one.
     pub(crate) fn remember(&mut self, id: WriteId, known: KnownWrite) {
-        if let Some(former) = self.numbers.insert(id, self.next_number) {
+        let tree = self.tree_of(id);
+        if let Some(former) = self.numbers[tree].insert(id, self.next_number) {
             self.writes.remove(&former);
         }
         self.writes.insert(self.next_number, (id, known));
@@ -81,15 +85,20 @@ impl KnownWrites {
         while self.writes.len() > self.writes_max
             && let Some((_, (oldest, _))) = self.writes.pop_first()
         {
-            self.numbers.remove(&oldest);
+            self.forget(oldest);
         }
     }
 
     /// Forgets a write.
     pub(crate) fn forget(&mut self, id: WriteId) {
-        if let Some(number) = self.numbers.remove(&id) {
+        let tree = self.tree_of(id);
+        if let Some(number) = self.numbers[tree].remove(&id) {
             self.writes.remove(&number);
         }
+    }
+
+    fn tree_of(&self, id: WriteId) -> usize {
+        (id.0 % self.numbers.len() as u64) as usize
     }
 }
 
