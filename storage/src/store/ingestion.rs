@@ -71,6 +71,7 @@ impl Writer {
     /// Makes the ingested rows of a virtual node durable with the next commit.
     pub(super) fn log_ingested(&mut self, vnode: VnodeIndex) {
         self.batch.entries.iter_mut().for_each(|entry| entry.is_ingested = false);
+        self.batch.has_ingested = false;
         self.forget_flushed();
         for batch in self.unflushed.iter().filter(|it| it.vnodes.contains(&vnode)) {
             let Some(Record::Ingested(keys)) = Record::read(&batch.record) else {
