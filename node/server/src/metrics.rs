@@ -108,7 +108,8 @@ impl Metrics {
         let metrics = Self {
             requests: request_counters(&mut registry),
             request_seconds: request_histograms(&mut registry),
-            transport_bytes: registry.add("transport_bytes", "Bytes of messages sent and received"),
+            transport_bytes: registry
+                .add("transport_bytes", "Bytes of messages sent and received over the network"),
             connections: registry.add("connections", "Open connections"),
             storage_bytes: registry.add("storage_bytes", "Bytes of stored data"),
             certificates: Certificates::new(&mut registry),
@@ -249,8 +250,9 @@ impl Metrics {
     }
 
     /// Adds one write to the commit log: its number of mutations, and the duration of its sync.
-    pub fn commit(&self, mutations: usize, sync: Duration) {
+    pub fn commit(&self, mutations: usize, sync: Option<Duration>) {
         self.batch_mutations.observe(mutations as f64);
+        let Some(sync) = sync else { return };
         self.fsync_seconds.observe(sync.as_secs_f64());
         self.recent.sync(sync);
     }
@@ -397,7 +399,7 @@ mod tests {
             TransportStats { received_bytes: 1_024, peers_connected: 2, ..Default::default() };
         metrics.set_transport(&stats);
         metrics.set_storage_bytes(0, 64, 0);
-        metrics.commit(17, Duration::from_micros(70));
+        metrics.commit(17, Some(Duration::from_micros(70)));
         metrics.event_loop_round(30, Duration::from_micros(40));
         metrics.read(3);
         metrics.second_is_over(Some(4_096));

@@ -273,8 +273,10 @@ impl WriterThread {
             let _ = self.answers.send(prepared);
         }
         let began = Instant::now();
+        // A batch of promises writes nothing, and would make the disk look fast.
+        let writes = self.writer.has_prepared();
         let committed = self.writer.commit();
-        self.metrics.commit(count, began.elapsed());
+        self.metrics.commit(count, writes.then(|| began.elapsed()));
         if let Err(error) = committed {
             let was_logged_lately =
                 self.failure_logged.is_some_and(|at| at.elapsed() < FAILURE_LOG_INTERVAL);

@@ -245,6 +245,7 @@ impl Outbox {
             let written = stream.write_chunks(chunks).await.map_err(unwritten)?;
             chunks = &mut chunks[written.chunks..];
             self.on_written(written.bytes);
+            add(&self.counters.sent_bytes, written.bytes);
         }
         Ok(())
     }
@@ -253,7 +254,6 @@ impl Outbox {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.progress.notify_waiters();
         sub(&self.counters.queued_bytes, bytes);
-        add(&self.counters.sent_bytes, bytes);
     }
 
     /// Waits until no more than a sixteenth ([`UNREAD_SHARE`]) of the permitted bytes is queued. Fails if the

@@ -177,7 +177,6 @@ pub(super) async fn read_shortcut(
     let mut pending = PendingControlRequest::default();
     while let Some(mut chunk) = chunks.recv().await {
         let at = Instant::now();
-        add(&shared.counters.received_bytes, chunk.len());
         while let Some(frame) = take_frame(&mut chunk, BODY_BYTES_MAX).map_err(Fault::garbage)? {
             add(&shared.counters.received_messages, 1);
             pass_on((frame, at), (&link, from), &shared, &mut pending).await?;
