@@ -174,8 +174,13 @@ impl Pages {
     /// If you will stop after a few items, name their number: an ordered export then also reads less ahead.
     #[must_use]
     pub fn page_items(mut self, items: u32) -> Self {
-        self.page_items = items.clamp(1, PAGE_ITEMS_MAX);
+        self.set_page_items(items);
         self
+    }
+
+    /// [`Pages::page_items`] between two pages, for a caller that needs fewer items from now on.
+    pub fn set_page_items(&mut self, items: u32) {
+        self.page_items = items.clamp(1, PAGE_ITEMS_MAX);
     }
 
     /// The virtual node up to which (included) this export has returned all its items; `None` until the first one is

@@ -148,6 +148,8 @@ pub fn requests(bytes: &[u8]) {
 
 /// Reads the stored form of an item, and the key bytes of a number. Encoding either again must give the same bytes.
 pub fn stored(bytes: &[u8]) {
+    let is_written = Item::write_stored_as_json(bytes, &mut Vec::new()).is_ok();
+    assert_eq!(is_written, Item::decode(bytes).is_ok(), "both refuse the same bytes");
     if let Ok(item) = Item::decode(bytes) {
         assert_eq!(item.encode().as_deref(), Ok(bytes), "an item has one stored form");
         check_item(&item);
@@ -185,6 +187,9 @@ fn check_item(item: &Item) {
     let bytes = item.encode().expect("the item is within the limits");
     assert_eq!(Item::decode(&bytes).as_ref(), Ok(item), "what is stored reads back");
     assert_eq!(Item::from_json(item.to_json().as_bytes()).as_ref(), Ok(item), "JSON reads back");
+    let mut json = Vec::new();
+    assert_eq!(Item::write_stored_as_json(&bytes, &mut json), Ok(item.size_bytes()));
+    assert_eq!(json, item.to_json().as_bytes(), "the stored form gives the same JSON");
 }
 
 fn check_expressions(parameters: ExpressionParameters, sample: &Item) {

@@ -7,6 +7,7 @@
 //! length and their bytes. The submodules describe the rest.
 
 mod items;
+mod to_json;
 mod trees;
 
 /// Why bytes are no item, condition or update. They are damaged, or another program has written them.
@@ -116,7 +117,13 @@ impl<'a> Reader<'a> {
     }
 
     fn string(&mut self) -> Result<String, DecodeError> {
-        String::from_utf8(self.binary()?).map_err(|_| DecodeError::Malformed)
+        self.text().map(str::to_owned)
+    }
+
+    fn text(&mut self) -> Result<&'a str, DecodeError> {
+        let bytes = self.slice()?;
+        self.charge(bytes.len())?;
+        str::from_utf8(bytes).map_err(|_| DecodeError::Malformed)
     }
 
     fn name(&mut self) -> Result<String, DecodeError> {

@@ -230,7 +230,8 @@ impl Export {
         let finished = self.finished_vnodes().map_or(0, |last| last.0 + 1 - self.first);
         self.uses_spans
             && !self.unasked.is_empty()
-            && self.read_ahead.items() * SPARSE_VNODES_PER_ITEM <= finished.into()
+            && (self.read_ahead.items() * SPARSE_VNODES_PER_ITEM <= finished.into()
+                || self.read_ahead.has_lone_page())
     }
 
     /// Reads on through the virtual nodes that were not asked yet, with one request.

@@ -22,6 +22,8 @@ const BYTES_MAX: u64 = 8 << 20;
 #[derive(Debug, Default)]
 pub(super) struct ReadAhead {
     pages: u64,
+    /// Number of pages with items.
+    filled_pages: u64,
     items: u64,
     bytes: u64,
 }
@@ -34,8 +36,14 @@ impl ReadAhead {
             item.key.size_bytes() + values
         };
         self.pages += 1;
+        self.filled_pages += u64::from(!items.is_empty());
         self.items += items.len() as u64;
         self.bytes += items.iter().map(bytes).sum::<usize>() as u64;
+    }
+
+    /// Whether one page had all items so far, and another had none. Then the table probably has few partition keys.
+    pub(super) fn has_lone_page(&self) -> bool {
+        self.filled_pages == 1 && self.pages > 1
     }
 
     /// Number of items so far.
@@ -61,7 +69,8 @@ mod tests {
 
     /// The number of requests after `pages` pages, which have `items` items of `item_bytes` together.
     fn requests(pages: u64, items: u64, item_bytes: u64, page_items: u32) -> usize {
-        ReadAhead { pages, items, bytes: items * item_bytes }.requests(page_items)
+        ReadAhead { pages, items, bytes: items * item_bytes, filled_pages: pages }
+            .requests(page_items)
     }
 
     #[test]

@@ -240,6 +240,9 @@ impl Selection {
     ) -> Result<(End, Option<Key>), Error> {
         let (mut last, earlier_bytes) = (None, page.examined_bytes);
         let end = 'reading: loop {
+            if let Some(limit) = self.limit {
+                pages.set_page_items(limit - page.examined_count);
+            }
             let read =
                 timeout_at(page.deadline, pages.next()).await.map_err(|_| Error::timed_out());
             let stored = match read.and_then(|read| Ok(read?)) {
@@ -255,7 +258,7 @@ impl Selection {
             };
             for stored in stored {
                 let Some(value) = stored.siblings.first() else { continue };
-                self.examine(&Item::decode(&value.bytes)?, page)?;
+                self.examine_stored(&value.bytes, page)?;
                 last = Some(stored.key);
                 if self.is_full(page) {
                     break 'reading End::Full;
@@ -275,6 +278,17 @@ impl Selection {
         Some(page.examined_count) == self.limit
             || page.examined_bytes >= PAGE_BYTES_MAX
             || page.work_bytes >= WORK_BYTES_MAX
+    }
+
+    /// [`Selection::examine`] for the stored form of an item.
+    fn examine_stored(&self, stored: &[u8], page: &mut Page) -> Result<(), Error> {
+        if self.filter.is_some() || self.projection.is_some() || self.counts_only {
+            return self.examine(&Item::decode(stored)?, page);
+        }
+        page.examined_bytes += Item::write_stored_as_json(stored, page.items.begin_element())?;
+        page.examined_count += 1;
+        page.count += 1;
+        Ok(())
     }
 
     fn examine(&self, item: &Item, page: &mut Page) -> Result<(), Error> {

@@ -87,10 +87,15 @@ pub(crate) struct JsonArray(Vec<u8>);
 
 impl JsonArray {
     pub(crate) fn push(&mut self, element: &impl Serialize) {
+        write_json(self.begin_element(), element);
+    }
+
+    /// The buffer to which the caller must append one element.
+    pub(crate) fn begin_element(&mut self) -> &mut Vec<u8> {
         if !self.0.is_empty() {
             self.0.push(b',');
         }
-        write_json(&mut self.0, element);
+        &mut self.0
     }
 
     pub(crate) fn len_bytes(&self) -> usize {

@@ -17,7 +17,7 @@ use crate::limits::{ITEM_BYTES_MAX, LEVELS_MAX};
 use crate::value::{CONTAINER_BYTES, ELEMENT_BYTES, FLAG_BYTES};
 use crate::{AttributeType, AttributeValue, Item, Number, Set, ValueError};
 
-const FORMAT: u8 = 1;
+pub(super) const FORMAT: u8 = 1;
 
 impl Item {
     /// The stored form. Equal items have equal bytes. Fails if [`Item::check`] does.

@@ -54,6 +54,8 @@ pub(crate) struct SpanExport {
     /// The virtual nodes whose pages were asked for and are not in `items` yet, ascending, with the answers.
     reads: VecDeque<(u32, Option<Result<IndexPage, Failure>>)>,
     items: Vec<Item>,
+    /// Number of pages in `items`, without an empty first one.
+    page_count: usize,
     bytes: usize,
     lag_ms: u64,
 }
@@ -79,6 +81,7 @@ impl SpanExport {
             step: Step::First,
             reads: VecDeque::from([(first, None)]),
             items: Vec::new(),
+            page_count: 0,
             bytes: 0,
             lag_ms: 0,
         }
@@ -166,6 +169,7 @@ impl SpanExport {
                     return Progress::Done;
                 }
                 Ok(IndexPage { page, lag_ms }) if is_first || self.has_room_for(&page.items) => {
+                    self.page_count += usize::from(!is_first || !page.items.is_empty());
                     self.bytes += size_bytes(&page.items);
                     self.items.extend(page.items);
                     self.lag_ms = self.lag_ms.max(lag_ms);
@@ -203,6 +207,7 @@ impl SpanExport {
     /// Asks for further pages, or answers the client.
     fn read_on(&mut self, is_over: bool, turn: &mut Turn<'_>) -> Progress {
         let (limit, first) = (self.room(), self.parts.first.head.clone());
+        let window = self.window();
         let Step::Reading(open, unknown) = &mut self.step else {
             unreachable!("the search has ended")
         };
@@ -213,8 +218,7 @@ impl SpanExport {
             return self.answer(next, None, turn);
         };
         let deadline_ms = u32::try_from(self.hurry_at.ms_since(turn.instant())).unwrap_or(u32::MAX);
-        // Each virtual node that is read has an item, as a rule.
-        while self.reads.len() < WINDOW.min(limit as usize)
+        while self.reads.len() < window
             && let Some(vnode) = open.pop_front().map(VnodeIndex)
         {
             let configuration = record.configuration(vnode);
@@ -225,6 +229,14 @@ impl SpanExport {
             self.reads.push_back((vnode.0, None));
         }
         Progress::Continue
+    }
+
+    /// Number of pages that will probably fill the room, if they are like those so far.
+    fn window(&self) -> usize {
+        let by_items = self.room() as usize * self.page_count / self.items.len().max(1);
+        let by_bytes =
+            PAGE_BYTES_MAX.saturating_sub(self.bytes) * self.page_count / self.bytes.max(1);
+        by_items.min(by_bytes).clamp(1, WINDOW)
     }
 
     /// Number of items that the page can still take.

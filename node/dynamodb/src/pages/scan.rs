@@ -121,9 +121,6 @@ impl Segment {
         let start = self.start_key(selection, table, &keys)?;
         let first = start.as_ref().map(|start| table.vnode_of(&start.partition));
         let mut pages = table.export_part(self.segment, self.segments, start);
-        if let Some(limit) = selection.limit {
-            pages = pages.page_items(limit);
-        }
         let (end, mut last) = selection.fill(&keys, &mut pages, page).await?;
         if matches!(end, End::Interrupted(_)) && last.is_none() {
             last = self.key_after_empty(table, &keys, first, pages.finished_vnodes());

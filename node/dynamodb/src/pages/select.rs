@@ -200,7 +200,7 @@ impl RunReader<'_> {
 fn examine(selection: &Selection, reading: &Reading, page: &mut Page) -> Continuation {
     let earlier_bytes = page.examined_bytes;
     if let Some(value) = reading.single() {
-        selection.examine(&Item::decode(&value.bytes)?, page)?;
+        selection.examine_stored(&value.bytes, page)?;
     }
     page.cost
         .add_to_table(read_units(page.examined_bytes - earlier_bytes, selection.is_consistent));
