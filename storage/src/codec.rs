@@ -18,6 +18,7 @@
 //!
 //! A value is out-of-line if and only if it is longer than [`INLINE_BYTES_MAX`].
 
+mod abridged;
 mod extension;
 
 use std::sync::Arc;
@@ -28,6 +29,8 @@ use quoit_ring::HybridTime;
 use crate::version::{
     Actor, Content, Dot, INLINE_BYTES_MAX, SiblingSet, Version, VersionVector, Versions,
 };
+
+pub use self::abridged::{abridge, expand, is_abridged};
 
 const FORMAT_INLINE: u8 = 1;
 const FORMAT_OUT_OF_LINE: u8 = 2;

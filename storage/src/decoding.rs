@@ -33,6 +33,15 @@ pub fn sets(bytes: &[u8]) {
     let Some((length, pair)) = bytes.split_first() else { return };
     let Some((one, two)) = pair.split_at_checked(usize::from(*length)) else { return };
     let _ = codec::has_same_pairs(one, two);
+    let known = Bytes::copy_from_slice(two);
+    let _ = codec::expand(one, &known);
+    if let Some(abridged) = codec::abridge(two, 0) {
+        assert_eq!(
+            codec::expand(&abridged, &known),
+            Some(known),
+            "a set restores its abridged form"
+        );
+    }
     let decode = |bytes| codec::decode(&Bytes::copy_from_slice(bytes));
     let (Ok(one), Ok(two)) = (decode(one), decode(two)) else { return };
     // A dot never names two different pairs, so such an input cannot occur.

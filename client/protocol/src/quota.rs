@@ -17,7 +17,7 @@ pub const UNIT_BYTES: usize = 16 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Exceeded {
-    /// The table is **throttled**. Send fewer requests.
+    /// The table is **throttled**, by its quota or because its feed is far behind. Send fewer requests.
     Rate,
     /// The table is **full**. Reads and deletions go on.
     Bytes,
@@ -32,7 +32,8 @@ impl Exceeded {
     }
 
     /// The first words of a refusal. They are part of the protocol.
-    fn beginning(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn beginning(self) -> &'static str {
         match self {
             Self::Rate => "throttled: ",
             Self::Bytes => "table full: ",

@@ -69,7 +69,9 @@ impl Session {
         let table =
             self.record.as_ref().zip(line).and_then(|(record, table)| record.table_or_owner(table));
         // An exempt operation says so only if the session's record has the quota.
-        if table.is_some_and(|table| !table.quota.is_set()) {
+        let is_exempt = self.operations[&id].operation.retry.throttling == Throttling::Exempt;
+        // A table that is throttled for its feed has no quota to learn of.
+        if table.is_some_and(|table| !table.quota.is_set() && (is_exempt || !table.is_tracked())) {
             self.ask_record(node, effects);
         }
         let pending = self.operations.get_mut(&id).expect("the operation is under way");

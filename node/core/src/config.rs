@@ -55,6 +55,8 @@ pub struct CoreConfig {
     /// How long a read waits for the replicas that it has asked before it asks all the others. If nearly all recent
     /// answers were faster, it asks one more replica earlier (a hedged read).
     pub read_patience_ms: u64,
+    /// Minimum number of bytes that an abridged set leaves out. Fewer are not worth the further round trip if replicas differ.
+    pub abridged_bytes_min: usize,
     /// Length of the lease of hybrid time.
     pub lease_ms: u64,
     /// Maximum difference between the node's wall clock and the median of its peers' wall clocks. Above it, the node
@@ -131,6 +133,7 @@ impl CoreConfig {
             storage_requests_max: 32_768,
             deadline_ms_max: 60_000,
             read_patience_ms: 40,
+            abridged_bytes_min: 256,
             lease_ms: 10_000,
             clock_offset_ms_max: 300_000,
             write_ids_max: 65_536,

@@ -9,6 +9,7 @@
 //! | `unacknowledged` | after a write has ended: hints for the primaries that have not acknowledged it |
 //! | [`scan`] | a page of keys |
 //! | `register` | the writes and changes of one key in a `register` table |
+//! | `abridged` | for reads, scans and promises: answers without the values that the coordinator has |
 //! | `agreement` | for `register` tables: which state a majority of the replicas holds |
 //! | [`forward`] | a write that a primary must coordinate instead of this node |
 //!
@@ -20,6 +21,7 @@
 //! on, with the same dot: it asks all other replicas again, and this node's own copy still counts. The files called
 //! `repetition` do this.
 
+mod abridged;
 pub(crate) mod agreement;
 mod floors;
 pub mod forward;

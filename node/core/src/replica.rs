@@ -16,14 +16,14 @@ use quoit_storage::store::{Change, FallbackWrite, Mutation, Portion};
 use quoit_storage::version::{Actor, Dot};
 
 pub use answers::answer;
-pub(crate) use answers::merged;
+pub(crate) use answers::{abridge, merged};
 
 use crate::cluster::Cluster;
 use crate::event::{Fence, StorageRequest};
 use crate::messages::peer::{
-    EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerEmptyVnodes, PeerHead, PeerMerge,
-    PeerMessage, PeerPage, PeerPageDescending, PeerPromise, PeerRead, PeerRows, ReadAnswer,
-    Recalled, Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet,
+    Detail, EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerEmptyVnodes, PeerHead,
+    PeerMerge, PeerMessage, PeerPage, PeerPageDescending, PeerPromise, PeerRead, PeerRows,
+    ReadAnswer, Recalled, Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet,
     out_of_line_values,
 };
 use crate::turn::Turn;
@@ -126,6 +126,16 @@ impl ReplicaRequest {
         }
     }
 
+    /// Whether the coordinator takes abridged sets.
+    pub fn takes_abridged(&self) -> bool {
+        match self {
+            Self::Read(PeerRead { detail, .. })
+            | Self::Page(PeerPage { detail, .. }, _)
+            | Self::Promise(PeerPromise { detail, .. }) => *detail == Detail::Abridged,
+            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) | Self::EmptyVnodes(_) => false,
+        }
+    }
+
     /// The message that carries the request to a peer.
     pub fn into_message(self) -> PeerMessage {
         match self {
@@ -212,7 +222,7 @@ pub fn admit(
         ReplicaRequest::Read(read) => Ok(StorageRequest::Read {
             key: stored_key(record, head, &read.key)?,
             placement,
-            values: read.with_values.then(|| Portion {
+            values: (read.detail == Detail::Values).then(|| Portion {
                 after: read.after.map(dot),
                 bytes_max,
                 part: read.part,
@@ -259,7 +269,7 @@ pub fn admit(
             key: stored_key(record, head, &promise.key)?,
             placement,
             ballot: dot(promise.ballot),
-            with_values: promise.with_values,
+            with_values: promise.detail == Detail::Values,
             learns,
             calls: promise.calls.clone(),
         }),
@@ -310,7 +320,7 @@ pub fn admit(
                 direction: *direction,
                 rows_max: (page.rows_max as usize).clamp(1, PAGE_ROWS_MAX),
                 bytes_max: PAGE_BYTES_MAX,
-                with_values: page.with_values,
+                with_values: page.detail == Detail::Values,
                 folders: page.folders.clone().map(Box::new),
             })
         }

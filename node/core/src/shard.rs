@@ -48,6 +48,7 @@ use self::raised_floors::RaisedFloors;
 use self::register_keys::RegisterKeys;
 use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
+use crate::feed::back_pressure::BackPressure;
 use crate::feed::due::DueJob;
 use crate::feed::publisher::Publishers;
 use crate::feed::states::StateTasks;
@@ -109,6 +110,7 @@ pub(crate) struct Shard {
     pub(crate) publishers: Publishers,
     pub(crate) watches: Watches,
     pub(crate) due: DueJob,
+    pub(crate) back_pressure: BackPressure,
     pub(crate) synced_tables: synced_tables::SyncedTables,
     pub(crate) sweeps: Sweeps,
     pub(crate) sweep_questions: SweepQuestions,
@@ -165,6 +167,7 @@ impl Shard {
             pending: Pending::new(config.slice_bytes),
             watches: Watches::default(),
             due: DueJob::default(),
+            back_pressure: BackPressure::default(),
             synced_tables: Default::default(),
             state_tasks: StateTasks::default(),
             register_keys: RegisterKeys {

@@ -8,6 +8,7 @@
 
 #[cfg(test)]
 pub(crate) mod bench;
+pub(crate) mod closed_time;
 pub(crate) mod disk_watch;
 pub(crate) mod expiry;
 pub(crate) mod in_flight;

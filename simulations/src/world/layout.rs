@@ -129,6 +129,10 @@ pub(super) fn configure(config: &mut CoreConfig, schedule: &Schedule) {
     config.read_patience_ms = rarities.read_patience_ms;
     config.slice_bytes = rarities.memory_bytes_max as usize / 16;
     config.lease_ms = rarities.lease_ms;
+    if schedule.seed.is_multiple_of(3) {
+        // Most values of runs are too small to be abridged otherwise.
+        config.abridged_bytes_min = 0;
+    }
     config.repair_interval_ms = rarities.repair_interval_ms;
     // Runs are too short for the real interval between datacenters.
     config.datacenter_interval_ms = rarities.repair_interval_ms;

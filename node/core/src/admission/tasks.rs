@@ -63,7 +63,8 @@ fn put(value: NewValue, condition: PutCondition) -> RegisterTask {
     let condition = match condition {
         PutCondition::Any => return RegisterTask::Write(value),
         PutCondition::Stamp(stamp) => Condition::Version(stamp.map(Into::into)),
-        PutCondition::Before(date) => Condition::Before(date),
+        PutCondition::Before(date) => Condition::Before { date, is_ballot: false },
+        PutCondition::OnlyAt(date) => Condition::Before { date, is_ballot: true },
     };
     RegisterTask::Change { condition, action: Action::Write(value) }
 }
@@ -73,9 +74,10 @@ fn time_to_exceed(task: &KeyTask) -> HybridTime {
         KeyTask::Settle(dot) | KeyTask::Put { condition: PutCondition::Stamp(Some(dot)), .. } => {
             dot.0
         }
-        KeyTask::Refresh(time) | KeyTask::Put { condition: PutCondition::Before(time), .. } => {
-            *time
-        }
+        KeyTask::Refresh(time)
+        | KeyTask::Put {
+            condition: PutCondition::Before(time) | PutCondition::OnlyAt(time), ..
+        } => *time,
         KeyTask::Read
         | KeyTask::Collect
         | KeyTask::Trim(_)

@@ -50,17 +50,19 @@ mod repetition;
 
 use bytes::Bytes;
 use quoit_protocol::Key;
-use quoit_ring::{ConflictPolicy, Level, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
+use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, OutOfLineValue, VersionVector};
 
 use self::registers::Dissent;
+use super::abridged::AbridgedAnswers;
 use super::floors::{Floors, understands_floors};
 use super::portion::{SplitMerge, gives_parts};
 use super::{Repetition, describe_refusal, is_of_other_record, reading_order, too_few_answers};
 use crate::cluster::quorum::Tally;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
-use crate::messages::peer::{PeerRead, Refusal, WireSet};
+use crate::messages::peer::{Detail, PeerRead, Refusal, WireSet};
 use crate::replica::{ReplicaAnswer, ReplicaRequest};
 use crate::shard::hedge_delay::HedgeDelays;
 use crate::shard::raised_floors::RaisedFloors;
@@ -98,7 +100,7 @@ pub(crate) struct ReadOperation {
     origin: Origin,
     deadline: Instant,
     began: Instant,
-    /// Replicas that were asked at `began`. Their response times determine when later reads hedge.
+    /// Replicas that were asked at `began`, and have not answered. Their response times determine when later reads hedge.
     asked_first: Vec<NodeId>,
     /// When the read goes on even if no answer comes: asks more replicas, or begins again after a pause.
     wake_at: Instant,
@@ -119,6 +121,7 @@ pub(crate) struct ReadOperation {
     tally: Tally,
     /// Sets that have not been merged. Sets that arrive during read repair wait here until the client has its answer.
     answers: Vec<(NodeId, Bytes)>,
+    abridged: AbridgedAnswers,
     /// Out-of-line values that were received, from any replica.
     values: Vec<OutOfLineValue>,
     /// The bytes of a value for which the client has asked, if they have come without the rest.
@@ -218,6 +221,7 @@ impl ReadOperation {
             order,
             answers: Vec::with_capacity(parts.tally.required()),
             tally: parts.tally,
+            abridged: AbridgedAnswers::default(),
             values: Vec::new(),
             part: None,
             fetches: 0,
@@ -239,9 +243,7 @@ impl ReadOperation {
             repetition: Repetition::No,
             phase: Phase::Collecting,
         };
-        for _ in 0..read.tally.required() {
-            read.ask_next(turn);
-        }
+        read.ask_first(turn);
         read.ask_for_all_parts(turn);
         let progress = read.conclude(turn, floors);
         (read, progress)
@@ -257,13 +259,13 @@ impl ReadOperation {
         self.wake_at.min(self.deadline)
     }
 
-    /// Sends a read to a replica. With `with_values`, the replica adds its out-of-line values: those after the dot
+    /// Sends a read to a replica. With [`Detail::Values`], the replica adds its out-of-line values: those after the dot
     /// `after`, as far as one message has room for them. `first_slot` is as in [`ReadOperation::slot`].
     fn send_read(
         &self,
         node: NodeId,
         first_slot: u16,
-        with_values: bool,
+        detail: Detail,
         after: Option<Dot>,
         turn: &mut Turn<'_>,
     ) {
@@ -273,7 +275,7 @@ impl ReadOperation {
         let read = PeerRead {
             head,
             key: self.key.clone(),
-            with_values,
+            detail,
             takes_floor: understands_floors(node, turn.cluster),
             after,
             part: self.wanted_part(turn).filter(|_| node == turn.own() && first_slot == READ_SLOT),
@@ -306,12 +308,11 @@ impl ReadOperation {
         }
         match answer {
             ReplicaAnswer::Read(Ok(set), floor) if slot < WRITE_BACK_SLOT => {
-                // `on_read` keeps only a replica's first set. A set must be merged under the floor that it was read
-                // under, so a repeated answer must not change the floor.
-                if !self.tally.has_counted(from) {
-                    self.floors.note(from, floor);
+                // Late answers count too. Otherwise the hedge delay would be computed from fast answers only, and shrink.
+                if let Some(at) = self.asked_first.iter().position(|node| *node == from) {
+                    hedge_delays.on_answer(self.asked_first.swap_remove(at), self.began, turn);
                 }
-                self.on_read(from, set, turn, hedge_delays, floors)
+                self.on_read(from, set, floor, turn, floors)
             }
             ReplicaAnswer::Read(Err(refusal), _) if slot < WRITE_BACK_SLOT => {
                 self.on_refused(from, &refusal, turn, floors)
@@ -338,13 +339,18 @@ impl ReadOperation {
         &mut self,
         node: NodeId,
         set: WireSet,
+        floor: HybridTime,
         turn: &mut Turn<'_>,
-        hedge_delays: &mut HedgeDelays,
         floors: &RaisedFloors,
     ) -> Progress {
-        // Late answers count too. Otherwise the hedge delay would be computed from fast answers only, and shrink.
-        if self.asked_first.contains(&node) {
-            hedge_delays.on_answer(node, self.began, turn);
+        if codec::is_abridged(&set.0) {
+            self.abridged.add(node, floor, set.0);
+            return self.conclude(turn, floors);
+        }
+        // Only a replica's first set is kept. A set must be merged under the floor that it was read under, so a repeated
+        // answer must not change the floor.
+        if !self.tally.has_counted(node) {
+            self.floors.note(node, floor);
         }
         if set.0.is_empty() && self.tally.is_fallback(node) && self.tally.is_waiting(node) {
             self.empty_fallbacks.push(node);
@@ -399,6 +405,9 @@ impl ReadOperation {
 
     /// Decides how the read goes on, after every event.
     fn conclude(&mut self, turn: &mut Turn<'_>, floors: &RaisedFloors) -> Progress {
+        if let Some((node, floor, set)) = self.next_expanded(turn) {
+            return self.on_read(node, (set, Vec::new()), floor, turn, floors);
+        }
         // All primaries that were asked have answered, refused or been lost. So the fallbacks that hold nothing count
         // now (see `empty_fallbacks`).
         if matches!(self.phase, Phase::Collecting) && !self.tally.has_waiting_primary() {

@@ -11,6 +11,7 @@
 //! | `promises` | the first step: asks the replicas for promises and for their states |
 //! | `compute` | carries out the requests on the latest state |
 //! | `blind` | skips the first step for plain writes and plain edits |
+//! | `dated` | skips the first step for entries of indexes |
 //! | `calls` | receipts and fences, by which the calls of SDKs are made once |
 //! | `blocking` | lets requests wait for the intent of a transaction |
 //! | `reserving` | skips the first step for reserved keys |
@@ -43,11 +44,13 @@ mod blind;
 mod blocking;
 mod calls;
 mod compute;
+mod dated;
 mod promises;
 mod reporting;
 mod request;
 mod reserving;
 
+use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::{Epoch, HybridTime, NodeId};
 use quoit_storage::layout::StoredKey;
@@ -63,6 +66,7 @@ pub(crate) use self::request::{
     Action, Condition, DecisionTask, EditTask, NewValue, PrepareTask, RegisterRequest,
     RegisterTask, Upkeep,
 };
+use super::abridged::AbridgedAnswers;
 use super::describe_refusal;
 use crate::cluster::quorum::Tally;
 use crate::event::Fence;
@@ -134,6 +138,8 @@ pub(crate) struct RegisterOperation {
     patience_ends: Option<Instant>,
     /// Whether that wait has not ended in this attempt.
     is_patient: bool,
+    /// When the other replicas are asked for promises, while only a majority was.
+    hedge_at: Option<Instant>,
     /// Whether later messages to a replica may arrive before the state that was sent.
     may_be_overtaken: bool,
     /// Longest pause before the next attempt.
@@ -141,6 +147,9 @@ pub(crate) struct RegisterOperation {
     /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
     /// zero.
     promises: Vec<(NodeId, HybridTime, SiblingSet)>,
+    /// The encoded state of the first of these.
+    first_promised: Option<Bytes>,
+    abridged: AbridgedAnswers,
     /// What these replicas know about the calls of the round.
     recollections: Vec<(NodeId, Recollection)>,
     /// Whether this attempt carries out no request, and only has the latest state decided.
@@ -257,9 +266,12 @@ impl RegisterOperation {
             wake_at: None,
             patience_ends: None,
             is_patient: true,
+            hedge_at: None,
             may_be_overtaken: false,
             pause_ms_max: PAUSE_MS_FIRST,
             promises: Vec::new(),
+            first_promised: None,
+            abridged: AbridgedAnswers::default(),
             recollections: Vec::new(),
             is_settling: false,
             settled: None,
@@ -285,7 +297,12 @@ impl RegisterOperation {
     /// When [`RegisterOperation::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Instant {
         let deadlines = self.requests.iter().map(|waiting| waiting.request.deadline);
-        deadlines.chain(self.wake_at).chain(self.patience_ends).min().unwrap_or_default()
+        deadlines
+            .chain(self.wake_at)
+            .chain(self.patience_ends)
+            .chain(self.hedge_at)
+            .min()
+            .unwrap_or_default()
     }
 
     /// The routing that all messages of this attempt have.
@@ -426,6 +443,12 @@ impl RegisterOperation {
         self.refuse_late_requests(turn);
         if self.requests.is_empty() {
             return Progress::Done;
+        }
+        if self.hedge_at.take_if(|at| *at <= turn.instant()).is_some()
+            && self.step == Step::Promises
+        {
+            self.ask_unasked(&[], turn);
+            return self.conclude(turn, lent);
         }
         if self.patience_ends.take_if(|at| *at <= turn.instant()).is_some() {
             self.is_patient = false;

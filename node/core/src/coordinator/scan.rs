@@ -20,6 +20,7 @@
 //! **Joint configurations** (see [`crate::cluster::quorum`]). A learner may lack any row, so it is not asked for a page. If the
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
+mod asking;
 mod direction;
 mod folders;
 mod merging;
@@ -36,7 +37,7 @@ use quoit_storage::layout::StoredKey;
 
 use self::merging::{MergedRow, Merging, Unmerged};
 use self::registers::KeyReads;
-use super::floors::{Floors, understands_floors};
+use super::floors::Floors;
 use super::{
     Repetition, describe_refusal, is_of_other_record, live_siblings, portion, reading_order,
     too_few_answers,
@@ -44,8 +45,8 @@ use super::{
 use crate::cluster::quorum::Tally;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::parts::client_key;
-use crate::messages::peer::{PeerPage, Refusal, WireRow};
-use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer, ReplicaRequest};
+use crate::messages::peer::{Refusal, WireRow};
+use crate::replica::{PAGE_ROWS_MAX, ReplicaAnswer};
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::expiry;
@@ -96,7 +97,7 @@ pub(crate) struct ScanOperation {
     writing_back: bool,
     /// In a `register` table: the reads of the rows in which the replicas differ.
     key_reads: KeyReads,
-    /// Whether all replicas are asked for their out-of-line values, because one was missing.
+    /// Whether all replicas are asked for all their values, because one was missing.
     wants_all_values: bool,
     /// The latest problem with a replica, for the error message.
     trouble: Option<String>,
@@ -166,44 +167,6 @@ impl ScanOperation {
     /// When [`ScanOperation::on_deadline`] is to be called.
     pub(crate) fn next_deadline(&self) -> Instant {
         self.wake_at.min(self.parts.deadline)
-    }
-
-    /// Asks R replicas for their pages.
-    fn ask_first(&mut self, turn: &mut Turn<'_>) {
-        for _ in 0..self.parts.tally.required() {
-            self.ask_next(turn);
-        }
-    }
-
-    /// Asks the next replica for its page that can be reached and that the level needs. Returns whether there was one.
-    fn ask_next(&mut self, turn: &mut Turn<'_>) -> bool {
-        let tally = &self.parts.tally;
-        let is_free = |node: &NodeId| {
-            tally.is_unasked(*node)
-                && !tally.is_learner(*node)
-                && self.parts.can_ask(*node, turn.cluster)
-        };
-        let free = self.order.iter().copied().filter(is_free);
-        let Some(node) = tally.most_helpful(free) else { return false };
-        let slot = tally.slot(node).expect("the order is of the list's nodes");
-        let page = PeerPage {
-            head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
-            from: self.parts.from.clone(),
-            to: self.parts.to.clone(),
-            rows_max: self.stretch_rows,
-            // Out-of-line values are large, so one replica sends them: the first one, or one that is asked when no
-            // other answer is outstanding.
-            with_values: !self.parts.has_only_keys
-                && (self.wants_all_values || !tally.has_waiting()),
-            takes_floor: understands_floors(node, turn.cluster),
-            folders: self.folders_for(node, turn),
-        };
-        self.parts.tally.ask(node);
-        let slot = u16::try_from(slot).expect("N has 8 bits");
-        let slot = self.round * ROUND_SLOTS + slot;
-        let page = ReplicaRequest::Page(page, self.parts.direction);
-        turn.ask(node, self.parts.id.request(slot), page);
-        true
     }
 
     /// A replica has answered a request for its page, or a write-back.
@@ -376,7 +339,7 @@ impl ScanOperation {
         self.conclude(turn)
     }
 
-    /// Begins another round in which all replicas send their out-of-line values, because no replica that was asked
+    /// Begins another round in which all replicas send all their values, because no replica that was asked
     /// for them had all of them.
     fn ask_for_all_values(&mut self, turn: &mut Turn<'_>) -> Progress {
         self.wants_all_values = true;

@@ -153,7 +153,8 @@ impl DueJob {
         for (list, mut found) in self.lists.values_mut().zip(found) {
             for due in std::mem::take(&mut found.keys) {
                 let is_first = is_first_replica(&due.key, record, turn);
-                match list.report(&due, is_first) {
+                let lane = LaneId::of_item(&due.key, record).map(|it| it.lane);
+                match list.report(&due, lane, is_first) {
                     Report::Nothing => {}
                     Report::Offer => offer(&due.key, record, turn),
                     Report::Settle if !self.unsettled.insert(due.key.clone()) => {}
@@ -231,12 +232,12 @@ fn is_first_replica(key: &StoredKey, record: &ClusterRecord, turn: &Turn<'_>) ->
 
 /// Tells the publisher of a key's lane that the key, or the lane's own state, is overdue.
 fn offer(at: &StoredKey, record: &ClusterRecord, turn: &mut Turn<'_>) {
-    let (table, key) = (at.table(), client_key(at));
-    let offer = match record.table_by_id(table).and_then(|table| table.tracking.as_ref()) {
-        Some(tracking) => Some((table, tracking.lanes.lane_of(at.token()), Some(key))),
-        None => LaneId::of_state_key(&key).map(|it| (it.table, it.lane, None)),
+    let key = client_key(at);
+    let offer = match LaneId::of_item(at, record) {
+        Some(lane) => Some((lane, Some(key))),
+        None => LaneId::of_state_key(&key).map(|lane| (lane, None)),
     };
-    if let Some((table, lane, key)) = offer {
+    if let Some((LaneId { table, lane }, key)) = offer {
         turn.outbox.offer(Offer { table, lane, key, events: Vec::new() });
     }
 }

@@ -35,6 +35,8 @@ use crate::turn::own_requests::{OwnAction, OwnAnswer, OwnRequest};
 
 /// Maximum number of tasks of all publishers that are in progress.
 const RUNNING_MAX: usize = 512;
+/// Number of unanswered tasks that a lane may have in any case. With more, it must leave this much room for other lanes.
+const LANE_TASKS_MIN: usize = 64;
 /// Deadline of a task, in milliseconds.
 const TASK_MS: u64 = 5_000;
 /// Maximum size of the keys and events that wait in all lanes together. Further offers are dropped, and due lists repeat them.
@@ -129,6 +131,11 @@ impl Publishers {
 }
 
 impl Tasks {
+    /// Whether a lane with `open` unanswered tasks may add one. Their bytes are bounded by those of the lane's batch.
+    fn has_room(&self, open: usize) -> bool {
+        open < LANE_TASKS_MIN || self.purposes.len() + LANE_TASKS_MIN < RUNNING_MAX
+    }
+
     fn add(&mut self, lane: LaneId, purpose: Purpose, (table, key, task): (TableId, Key, KeyTask)) {
         self.number += 1;
         self.purposes.insert(self.number, (lane, purpose));

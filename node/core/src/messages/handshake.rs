@@ -31,6 +31,8 @@ use std::hash::Hasher;
 pub const PEER_VERSION: u16 = 8;
 /// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts and parked keys in the states of lanes.
 pub const RULES_SINCE: u16 = 8;
+/// The oldest peer protocol that has abridged sets, and entries of indexes that are written without promises.
+pub const ABRIDGED_SINCE: u16 = 8;
 /// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
 /// long as there is such a table, a node talks only to peers that speak it.
 pub const LAYOUT_SINCE: u16 = 6;

@@ -12,7 +12,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quoit_protocol::feed::{FeedEvent, lane_partition};
 use quoit_protocol::{Key, decode};
 use quoit_ring::tracking::{FeedId, Lane};
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::{ClusterRecord, HybridTime, TableId};
+use quoit_storage::layout::StoredKey;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::tasks::{LaneEvent, WireEventId};
@@ -78,6 +79,12 @@ pub struct Batch {
 }
 
 impl LaneId {
+    /// The lane of a key, if its table has any.
+    pub(crate) fn of_item(key: &StoredKey, record: &ClusterRecord) -> Option<Self> {
+        let lanes = record.table_by_id(key.table())?.tracking.as_ref()?.lanes;
+        Some(Self { table: key.table(), lane: lanes.lane_of(key.token()) })
+    }
+
     /// The key of the lane's state.
     pub fn state_key(self) -> Key {
         Key { partition: lane_partition(self.table, self.lane), sort: Bytes::new() }

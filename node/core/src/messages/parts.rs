@@ -18,6 +18,34 @@ pub type WireValue = (HybridTime, u64, Bytes);
 /// An encoded set, and its out-of-line values if the request asked for them.
 pub type WireSet = (Bytes, Vec<WireValue>);
 
+/// How much of a key a replica is to send.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "Option<bool>", into = "Option<bool>")]
+pub enum Detail {
+    /// The set, which the replica may [abridge](quoit_storage::codec::abridge). Since peer protocol 8.
+    Abridged,
+    /// The set.
+    Set,
+    /// The set and its out-of-line values.
+    Values,
+}
+
+impl From<Option<bool>> for Detail {
+    fn from(with_values: Option<bool>) -> Self {
+        match with_values {
+            None => Self::Abridged,
+            Some(false) => Self::Set,
+            Some(true) => Self::Values,
+        }
+    }
+}
+
+impl From<Detail> for Option<bool> {
+    fn from(detail: Detail) -> Self {
+        (detail != Detail::Abridged).then_some(detail == Detail::Values)
+    }
+}
+
 /// Converts out-of-line values to the form in which messages carry them.
 pub fn wire_values(values: impl IntoIterator<Item = OutOfLineValue>) -> Vec<WireValue> {
     values.into_iter().map(|value| (value.dot.time, value.dot.actor.0, value.bytes)).collect()

@@ -23,7 +23,7 @@ pub use crate::messages::flags::{AskFlag, FlagAnswer};
 pub use crate::messages::handshake::{PeerHello, PeerWelcome};
 pub use crate::messages::holds::{PartReport, PartStage, RetirementReport};
 pub use crate::messages::parts::{
-    Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
+    Detail, Refusal, WireRow, WireSet, WireValue, out_of_line_values, wire_values,
 };
 pub use crate::messages::rows::{PeerRows, RowRange, RowsAnswer, WireIndexRow};
 pub use crate::messages::sweeps::{
@@ -88,9 +88,9 @@ pub struct PeerRead {
     pub head: PeerHead,
     /// The key.
     pub key: Key,
-    /// Whether to send the out-of-line values as well. If they do not fit into one message, the replica sends the first
+    /// What to send. If the out-of-line values do not fit into one message, the replica sends the first
     /// ones.
-    pub with_values: bool,
+    pub detail: Detail,
     /// Whether the coordinator can decode answers with a floor. The request must say this, because the replica may
     /// not have connected to the coordinator yet, and then does not know its version. Since peer protocol 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -140,8 +140,8 @@ pub struct PeerPromise {
     pub key: Key,
     /// The ballot: time and actor.
     pub ballot: (HybridTime, u64),
-    /// Whether to send the out-of-line value as well.
-    pub with_values: bool,
+    /// What to send.
+    pub detail: Detail,
     /// The calls of the round. With any, the promise is [`Recalled`]. Since peer protocol 8.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<AskedCall>,
@@ -206,8 +206,8 @@ pub struct PeerPage {
     pub to: Option<Bytes>,
     /// Maximum number of rows.
     pub rows_max: u32,
-    /// Whether to send the out-of-line values as well.
-    pub with_values: bool,
+    /// What to send of each key.
+    pub detail: Detail,
     /// Whether the coordinator can decode answers with a floor. Since peer protocol 6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_floor: bool,

@@ -71,6 +71,8 @@ pub enum PutCondition {
     /// A **dated write**: the ballot of the latest state, or the floor of an absent key, is earlier than this date. The new ballot
     /// is later. So a delayed write never replaces one with a later date.
     Before(HybridTime),
+    /// A dated write whose date may also be the new ballot, because the key gets no other value under it. Since peer protocol 8.
+    OnlyAt(HybridTime),
 }
 
 /// The result of a [`KeyTask`]. A majority holds the state that it describes.

@@ -429,6 +429,8 @@ impl NodeCore {
         }
         let problem = self.coordination_problem();
         let mut turn = turn!(self, now, effects);
+        let problem =
+            problem.or_else(|| self.shard.back_pressure.refusal(&routed.stored_key, &turn));
         if let Some(failure) = problem {
             return turn.refuse(origin, failure);
         }

@@ -146,7 +146,8 @@ impl NodeCore {
                 turn.outbox.before_merge(message);
                 let until = now.instant.plus_ms(u64::from(message.head().deadline_ms));
                 let (takes_floor, fence) = (message.takes_floor(), message.fence());
-                let tag = Tag::Peer { from, request, takes_floor, fence };
+                let takes_abridged = message.takes_abridged();
+                let tag = Tag::Peer { from, request, takes_floor, takes_abridged, fence };
                 turn.ask_storage_with_hints(tag, storage, until, &mut self.shard.hints);
             }
             Err(refusal) => {

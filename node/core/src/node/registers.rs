@@ -16,9 +16,11 @@ use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::register::{
-    PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
+    PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest,
+    RegisterTask, Upkeep,
 };
 use crate::event::Effects;
+use crate::feed::back_pressure::age_ms;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
@@ -92,6 +94,14 @@ impl NodeCore {
         match admission::admit_register(origin, message, &routed, &mut turn) {
             Ok(request) => {
                 let RoutedWrite { routing, stored_key, .. } = routed;
+                let pressure = &mut self.shard.back_pressure;
+                if let RegisterTask::Upkeep(Upkeep::Trim(last)) = request.task {
+                    pressure.on_published(&stored_key, age_ms(last.ballot.time, &turn), 1, &turn);
+                } else if request.is_new_write()
+                    && let Some(failure) = pressure.refusal(&stored_key, &turn)
+                {
+                    return turn.refuse(origin, failure);
+                }
                 self.coordinate(KeyRequest { routing, key, stored_key, request }, now, effects);
             }
             Err(failure) => turn.refuse(origin, unsearched(failure, is_repeated)),
@@ -453,6 +463,7 @@ impl NodeCore {
         let mut lent = LentToRound {
             dots: &mut self.shard.dots,
             hints: &mut self.shard.hints,
+            hedge_delays: &mut self.shard.hedge_delays,
             register_keys: &mut self.shard.register_keys,
         };
         let (round, progress) = RegisterOperation::begin(parts, &mut turn, &mut lent);

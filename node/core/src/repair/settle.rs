@@ -309,6 +309,7 @@ impl Settling {
                 // As with a promise: from now on the clock gives only times above the floor, which replicas do not
                 // refuse.
                 turn.outbox.clock.observe(floor);
+                turn.outbox.closed_time().close(floor);
                 self.caught_up.retain(|vnode, _| !vnodes.contains(vnode));
                 self.raise(vnodes, floor, turn);
             }

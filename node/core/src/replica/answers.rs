@@ -1,6 +1,7 @@
 //! Turns what the storage worker has found or done into a replica's answer, within the size of a message.
 
 use quoit_ring::HybridTime;
+use quoit_storage::codec;
 use quoit_storage::store::{Found, MutationOutcome, PageRow, Promised, ReadResult};
 
 use super::ReplicaAnswer;
@@ -120,5 +121,25 @@ pub(crate) fn merged(outcome: MutationOutcome) -> Result<(), Refusal> {
             Err(Refusal::Invalid)
         }
         MutationOutcome::Refused(reason) => Err(Refusal::Storage(reason.to_owned())),
+    }
+}
+
+/// Abridges the sets of an answer from which that leaves out at least `saved_bytes_min` bytes.
+pub(crate) fn abridge(answer: &mut ReplicaAnswer, saved_bytes_min: usize) {
+    let abridge = |(set, _): &mut WireSet| {
+        if let Some(abridged) = codec::abridge(set, saved_bytes_min) {
+            *set = abridged;
+        }
+    };
+    match answer {
+        ReplicaAnswer::Read(found, _) => found.iter_mut().for_each(abridge),
+        ReplicaAnswer::Recalled(recalled) => abridge(&mut recalled.found),
+        ReplicaAnswer::Page(Ok((rows, _)), _) => {
+            rows.iter_mut().flat_map(|(_, set)| set).for_each(abridge)
+        }
+        ReplicaAnswer::Page(Err(_), _)
+        | ReplicaAnswer::Merge(_)
+        | ReplicaAnswer::Rows(_)
+        | ReplicaAnswer::EmptyVnodes(_) => {}
     }
 }

@@ -1,7 +1,7 @@
 //! For `coordinator::register`: the keys whose last round has left work for a further round, and their states.
 //!
 //! A write in a tracked table is followed by the trim of its event, usually within milliseconds. So the write has the replicas
-//! reserve the key **briefly**, and the trim needs no promises. The rules are those of [`super::reserved_keys`], with two
+//! reserve the key **briefly**, and the trim needs no promises. Neither does the release of an intent. The rules are those of [`super::reserved_keys`], with two
 //! differences, because every such write makes a reservation:
 //!
 //! - It is short. So another coordinator that takes over puts hybrid time only a little ahead of the clocks.

@@ -72,6 +72,8 @@ pub(crate) struct HedgeDelays {
     near: HedgeDelay,
     /// The delay for reads that need nodes of other datacenters, from the response times of such nodes.
     far: HedgeDelay,
+    /// The delay for promises, from the times until a near majority has given them. Unlike reads, they wait for the syncs of others.
+    pub(crate) promises: HedgeDelay,
 }
 
 impl HedgeDelays {
@@ -79,6 +81,7 @@ impl HedgeDelays {
         Self {
             near: HedgeDelay::new(config.read_patience_ms),
             far: HedgeDelay::new(config.far_patience_ms),
+            promises: HedgeDelay::new(config.read_patience_ms),
         }
     }
 

@@ -169,7 +169,12 @@ pub(crate) struct Lent<'a> {
 
 impl<'a> Lent<'a> {
     pub(crate) fn for_round(self) -> LentToRound<'a> {
-        LentToRound { dots: self.dots, hints: self.hints, register_keys: self.register_keys }
+        LentToRound {
+            dots: self.dots,
+            hints: self.hints,
+            hedge_delays: self.hedge_delays,
+            register_keys: self.register_keys,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use quoit_storage::layout::StoredKey;
 use super::briefly_reserved_keys::BrieflyReservedKeys;
 use super::dots::Dots;
 use super::fences::Fences;
+use super::hedge_delay::HedgeDelays;
 use super::intent_waits::IntentWaits;
 use super::reserved_keys::{Reserved, ReservedKeys, Term};
 use super::states_in_transit::StatesInTransit;
@@ -40,9 +41,10 @@ impl RegisterKeys {
 }
 
 /// The parts of the shard that are lent to a round. Any step may end an attempt and begin the next, so most steps need
-/// all three.
+/// all of them.
 pub(crate) struct LentToRound<'a> {
     pub(crate) dots: &'a mut Dots,
     pub(crate) hints: &'a mut Hints,
+    pub(crate) hedge_delays: &'a mut HedgeDelays,
     pub(crate) register_keys: &'a mut RegisterKeys,
 }

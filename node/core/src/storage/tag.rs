@@ -22,6 +22,8 @@ pub enum Tag {
         request: u64,
         /// Whether the coordinator can decode answers with a floor.
         takes_floor: bool,
+        /// Whether the coordinator takes abridged sets.
+        takes_abridged: bool,
         /// What the replica compares with its record again before it answers.
         fence: Fence,
     },

@@ -24,6 +24,7 @@ use crate::repair::anti_entropy::transfer::{JobResult, Transfers};
 use crate::repair::hints::Hints;
 use crate::repair::recovery::Recovery;
 use crate::shard::dots::Dots;
+use crate::shard::hedge_delay::HedgeDelays;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
 use crate::shard::raised_floors::RaisedFloors;
@@ -59,6 +60,7 @@ pub(crate) struct BenchState {
     pub(crate) transfers: Transfers,
     pub(crate) dots: Dots,
     pub(crate) hints: Hints,
+    pub(crate) hedge_delays: HedgeDelays,
     pub(crate) register_keys: RegisterKeys,
     pub(crate) floors: RaisedFloors,
     pub(crate) pacing: Pacing,
@@ -67,8 +69,8 @@ pub(crate) struct BenchState {
 
 impl BenchState {
     pub(crate) fn for_round(&mut self) -> LentToRound<'_> {
-        let Self { dots, hints, register_keys, .. } = self;
-        LentToRound { dots, hints, register_keys }
+        let Self { dots, hints, hedge_delays, register_keys, .. } = self;
+        LentToRound { dots, hints, hedge_delays, register_keys }
     }
 }
 
@@ -135,6 +137,7 @@ impl Bench {
             transfers: Transfers::default(),
             dots: Dots::new(Random::new(2)),
             hints: Hints::new(CountedHints::default(), 3),
+            hedge_delays: HedgeDelays::new(&cluster.config),
             register_keys: RegisterKeys::default(),
             floors: RaisedFloors::default(),
             pacing: Pacing::new(&cluster.config),

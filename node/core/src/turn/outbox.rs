@@ -10,6 +10,7 @@ use std::ops::Range;
 use quoit_protocol::{ClientResponse, Export, Get, Key};
 use quoit_ring::{HybridClock, NodeId, TableId, Token, VnodeIndex};
 
+use super::closed_time::ClosedTime;
 use super::in_flight::InFlight;
 use super::overload_backoff::OverloadBackoff;
 use super::own_requests::{OwnMessage, OwnMessages, OwnRequest};
@@ -46,6 +47,7 @@ pub(crate) struct Pending {
     // With peers.
     pub(crate) silences: Silences,
     pub(crate) relays: Relays,
+    closed_time: ClosedTime,
 
     // With the storage worker.
     pub(crate) storage: StorageQueue,
@@ -200,6 +202,10 @@ impl<'a> Outbox<'a> {
     /// Whether this node's disk has completed no write for several seconds.
     pub(crate) fn is_disk_hanging(&self) -> bool {
         self.pending.storage.disk_watch.hangs()
+    }
+
+    pub(crate) fn closed_time(&mut self) -> &mut ClosedTime {
+        &mut self.pending.closed_time
     }
 
     /// The peers that owe an answer.

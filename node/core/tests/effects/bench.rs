@@ -9,7 +9,7 @@ use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
 use quoit_core::handshake::{Genesis, PEER_VERSION};
 use quoit_core::operation::OperationId;
 use quoit_core::peer::{
-    Decided, MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, Ping, ReadAnswer,
+    Decided, Detail, MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, Ping, ReadAnswer,
 };
 use quoit_core::random::Random;
 use quoit_core::record::{RecordState, Vote};
@@ -47,7 +47,7 @@ pub fn ping() -> Ping {
 
 /// A coordinator's request to read the key without out-of-line values.
 pub fn read_of(head: PeerHead) -> PeerRead {
-    PeerRead { head, key: key(), with_values: false, takes_floor: true, after: None, part: None }
+    PeerRead { head, key: key(), detail: Detail::Set, takes_floor: true, after: None, part: None }
 }
 
 /// Node 1 of three, with a record, a lease and two connected peers.

@@ -11,6 +11,7 @@ mod transactions;
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 use quoit_core::handshake::{PeerHello, PeerWelcome};
+use quoit_core::peer::Detail;
 use quoit_core::peer::*;
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::edit::{EditAction, EditKey, EditVerdict, Edited, ItemEdit};
@@ -43,7 +44,7 @@ fn page() -> PeerPage {
         from,
         to,
         rows_max: 5,
-        with_values: false,
+        detail: Detail::Set,
         takes_floor: true,
     }
 }
@@ -154,7 +155,7 @@ fn samples() -> Vec<PeerMessage> {
         PeerRead {
             head: head(),
             key: key(),
-            with_values: true,
+            detail: Detail::Values,
             takes_floor: false,
             after: None,
             part: None,
@@ -163,7 +164,7 @@ fn samples() -> Vec<PeerMessage> {
         PeerRead {
             head: head(),
             key: key(),
-            with_values: true,
+            detail: Detail::Values,
             takes_floor: true,
             after: Some((time, 7)),
             part: None,
@@ -187,7 +188,7 @@ fn samples() -> Vec<PeerMessage> {
             from: bytes.clone(),
             to: None,
             rows_max: 5,
-            with_values: false,
+            detail: Detail::Set,
             takes_floor: false,
         }
         .into(),
@@ -197,7 +198,7 @@ fn samples() -> Vec<PeerMessage> {
             from: bytes.clone(),
             to: Some(bytes),
             rows_max: 5,
-            with_values: false,
+            detail: Detail::Set,
             takes_floor: true,
         }
         .into(),
@@ -249,7 +250,7 @@ fn samples() -> Vec<PeerMessage> {
             epoch: Epoch(2),
             key: key(),
             ballot: (time, 7),
-            with_values: true,
+            detail: Detail::Values,
         }
         .into(),
         PeerAccept {

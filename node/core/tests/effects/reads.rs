@@ -2,7 +2,7 @@
 
 use quoit_core::coordinator::SET_BYTES_MAX;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
-use quoit_core::peer::PeerMessage;
+use quoit_core::peer::{Detail, PeerMessage, PeerRead};
 use quoit_core::{Effect, Event, Instant};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement};
 use quoit_storage::store::{Change, Found, Mutation, Portion, ReadResult};
@@ -14,7 +14,7 @@ fn begin_get(bench: &mut Bench) -> u64 {
     let effects = bench.get();
     let Some(Effect::ToPeer { to, .. }) = effects.get(1) else { panic!("{effects:?}") };
     let to = to.0;
-    let read = read_of(bench.peer_head(TIME));
+    let read = PeerRead { detail: Detail::Abridged, ..read_of(bench.peer_head(TIME)) };
     let portion = Portion { bytes_max: SET_BYTES_MAX, ..Portion::ALL };
     assert_eq!(
         effects,

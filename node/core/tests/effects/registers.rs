@@ -10,7 +10,7 @@ use quoit_core::event::{StorageAnswer, StorageRequest};
 use quoit_core::handshake::{LAYOUT_SINCE, PEER_VERSION_MIN};
 use quoit_core::operation::not_done;
 use quoit_core::peer::{
-    AskPromise, ChangeForwarded, Forward, Forwarded, HandOver, PeerAccept, PeerMessage,
+    AskPromise, ChangeForwarded, Detail, Forward, Forwarded, HandOver, PeerAccept, PeerMessage,
     PeerPromise, Refusal, RepairHead,
 };
 use quoit_core::{Effect, Effects, Event, Now};
@@ -260,7 +260,7 @@ fn a_replica_serves_the_steps_of_a_round_under_its_own_version_of_the_record_onl
         epoch,
         key: key(),
         ballot: (TIME, 5),
-        with_values: false,
+        detail: Detail::Set,
         calls: Vec::new(),
     };
     for other in [Epoch(epoch.0 - 1), Epoch(epoch.0 + 1)] {
@@ -293,7 +293,7 @@ fn a_replica_refuses_ballots_that_are_far_ahead_of_its_clock() {
             epoch,
             key: key(),
             ballot: (time, 5),
-            with_values: false,
+            detail: Detail::Set,
             calls: Vec::new(),
         };
         for effects in [bench.peer(2, 5, promise), bench.peer(2, 6, accept)] {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
-use quoit_core::peer::{PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
+use quoit_core::peer::{Detail, PeerHead, PeerMessage, PeerRead, ReadAnswer, Refusal};
 use quoit_core::{Effect, Event};
 use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Placement, TableId};
@@ -19,7 +19,8 @@ fn a_replica_drops_requests_after_their_deadline() {
     assert_eq!(bench.peer(2, 76, PeerRead { head: late, ..read.clone() }), []);
     let fence = read.head.fence();
     assert_eq!(bench.peer(2, 77, read).len(), 1);
-    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, fence };
+    let tag =
+        Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, takes_abridged: false, fence };
     assert_eq!(bench.storage(tag, StorageAnswer::TooLate), []);
     assert_eq!(bench.core.counters().too_late, 2);
 }
@@ -71,7 +72,8 @@ fn a_replica_answers_a_peer_from_its_storage() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let read = read_of(bench.peer_head(TIME));
     let fence = read.head.fence();
-    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, fence };
+    let tag =
+        Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, takes_abridged: false, fence };
     let request = StorageRequest::Read {
         key: bench.stored_key(),
         placement: Placement::new(3),
@@ -109,8 +111,14 @@ fn a_coordinator_that_takes_floors_gets_them_before_this_node_has_connected_to_i
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
     for takes_floor in [false, true] {
         let head = bench.peer_head(HybridTime::ZERO);
-        bench.peer(2, 4, PeerRead { with_values: true, takes_floor, ..read_of(head) });
-        let tag = Tag::Peer { from: NodeId(2), request: 4, takes_floor, fence: head.fence() };
+        bench.peer(2, 4, PeerRead { detail: Detail::Values, takes_floor, ..read_of(head) });
+        let tag = Tag::Peer {
+            from: NodeId(2),
+            request: 4,
+            takes_floor,
+            takes_abridged: false,
+            fence: head.fence(),
+        };
         let found = ReadResult {
             floor: HybridTime(7),
             ..ReadResult::without_values(Found::Set(Bytes::new()))

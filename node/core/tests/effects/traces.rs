@@ -1,7 +1,7 @@
 //! The times that traced requests report.
 
 use quoit_core::event::{StorageAnswer, Tag};
-use quoit_core::peer::{PeerHead, PeerMessage, PeerRead, PeerStages};
+use quoit_core::peer::{Detail, PeerHead, PeerMessage, PeerRead, PeerStages};
 use quoit_core::{Effect, FinishedTrace, Instant, Now, Spent, TracedOperation, TracedRequest};
 use quoit_protocol::{ClientResponse, Stage, StageKind, TraceId};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
@@ -81,9 +81,15 @@ fn a_replica_sends_its_stages_to_a_tracing_coordinator_before_its_answer() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let head = PeerHead { trace: Some(TRACE), ..bench.peer_head(HybridTime::ZERO) };
     bench.core.note_arrival(Instant(NOW.instant.0 - 5));
-    bench.peer(2, 4, PeerRead { with_values: true, ..read_of(head) });
+    bench.peer(2, 4, PeerRead { detail: Detail::Values, ..read_of(head) });
     bench.now = after_us(50);
-    let tag = Tag::Peer { from: NodeId(2), request: 4, takes_floor: true, fence: head.fence() };
+    let tag = Tag::Peer {
+        from: NodeId(2),
+        request: 4,
+        takes_floor: true,
+        takes_abridged: false,
+        fence: head.fence(),
+    };
     bench.core.note_spent(tag, Spent::Read { waited_us: 10, took_us: 20 }, bench.now);
     let effects = bench.storage(tag, found_here(&bench.set(TIME)));
     let stage = |kind, began_us, took_us| Stage { node: NodeId(1), kind, began_us, took_us };

@@ -44,6 +44,7 @@ mod registers;
 mod relays;
 mod removals;
 mod renumbering;
+mod requests;
 mod rescaling;
 mod scrub;
 mod sessions;

@@ -1,6 +1,6 @@
 //! Members and datacenters that join a running cluster, or take the place of others: no acknowledged write is lost.
 
-use quoit_core::peer::{PeerAccept, PeerPromise};
+use quoit_core::peer::{Detail, PeerAccept, PeerPromise};
 use quoit_protocol::ClientResponse;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::layout::Staged;
@@ -198,7 +198,7 @@ fn a_new_seat_beside_a_removed_member_gets_no_state_that_a_promise_forbids() {
         epoch,
         key: key("k"),
         ballot: (promised, 8),
-        with_values: false,
+        detail: Detail::Set,
         calls: Vec::new(),
     };
     world.tell(node(3), node(2), promise);

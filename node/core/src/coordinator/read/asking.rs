@@ -1,8 +1,11 @@
 //! Which replica a read asks next.
 
-use quoit_ring::NodeId;
+use bytes::Bytes;
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 
 use super::{Phase, READ_SLOT, ReadOperation};
+use crate::coordinator::abridged::least_detail;
+use crate::messages::peer::Detail;
 use crate::turn::Turn;
 
 impl ReadOperation {
@@ -11,6 +14,43 @@ impl ReadOperation {
         let is_free =
             |node: &NodeId| self.tally.is_unasked(*node) && turn.cluster.is_reachable(*node);
         self.order.iter().copied().filter(is_free)
+    }
+
+    /// Asks R replicas. Only the first one sends its values, unless the read is for a repair.
+    pub(super) fn ask_first(&mut self, turn: &mut Turn<'_>) {
+        self.ask_next(turn);
+        for _ in 1..self.tally.required() {
+            let Some(node) = self.tally.most_helpful(self.unasked(turn)) else { return };
+            let may_differ = self.is_rebuild() || self.tally.is_fallback(node);
+            self.ask_for(
+                node,
+                if may_differ { Detail::Set } else { least_detail(node, turn.cluster) },
+                turn,
+            );
+        }
+    }
+
+    /// An abridged answer that can be restored now. Asks the replicas again whose answers cannot.
+    pub(super) fn next_expanded(
+        &mut self,
+        turn: &mut Turn<'_>,
+    ) -> Option<(NodeId, HybridTime, Bytes)> {
+        loop {
+            let merged = match &self.phase {
+                Phase::WritingBack { merged, .. } | Phase::Answered { merged } => Some(merged),
+                Phase::Collecting | Phase::Fetching { .. } => None,
+            };
+            let known = self.answers.iter().map(|(_, set)| set).chain(merged);
+            let (node, floor, set) = self.abridged.take(known, &self.tally)?;
+            if let Some(set) = set {
+                return Some((node, floor, set));
+            }
+            self.send_read(node, READ_SLOT, Detail::Set, None, turn);
+            // A busy key has a majority in one state only among answers of the same moment.
+            if self.policy == ConflictPolicy::Register && matches!(self.phase, Phase::Collecting) {
+                while self.ask_next(turn) {}
+            }
+        }
     }
 
     /// Asks the next replica that can be reached and that the level needs. Returns whether there was one.
@@ -34,12 +74,16 @@ impl ReadOperation {
         // Only the first replica sends out-of-line values: the others usually hold the same ones. If a value is
         // missing later (any phase but `Collecting`), further replicas send theirs as well.
         let with_values = !self.tally.has_waiting() || !matches!(self.phase, Phase::Collecting);
+        self.ask_for(node, if with_values { Detail::Values } else { Detail::Set }, turn);
+        true
+    }
+
+    fn ask_for(&mut self, node: NodeId, detail: Detail, turn: &mut Turn<'_>) {
         self.tally.ask(node);
         if turn.instant() == self.began {
             self.asked_first.push(node);
         }
-        self.send_read(node, READ_SLOT, with_values, None, turn);
-        true
+        self.send_read(node, READ_SLOT, detail, None, turn);
     }
 
     /// Asks another replica in place of one that has refused or is lost. In a joint configuration, several may be

@@ -10,7 +10,7 @@ use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 use super::super::portion;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
 use crate::messages::operation::Progress;
-use crate::messages::peer::{Refusal, WireSet, out_of_line_values};
+use crate::messages::peer::{Detail, Refusal, WireSet, out_of_line_values};
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
@@ -56,7 +56,7 @@ impl ReadOperation {
         let from = holder.filter(|_| self.fetches <= FETCHES_MAX);
         self.phase = Phase::Fetching { from: from.map(|(node, _)| node) };
         if let Some((node, after)) = from {
-            self.send_read(node, FETCH_SLOT, true, after, turn);
+            self.send_read(node, FETCH_SLOT, Detail::Values, after, turn);
         } else if !self.ask_next(turn) {
             self.trouble
                 .get_or_insert_with(|| "no replica has sent an intact copy of a value".to_owned());

@@ -10,7 +10,7 @@ use super::super::floors::is_refused_by_floor;
 use super::{FETCH_SLOT, FETCHES_MAX, Phase, ReadOperation};
 use crate::coordinator::is_of_other_record;
 use crate::messages::operation::Progress;
-use crate::messages::peer::Refusal;
+use crate::messages::peer::{Detail, Refusal};
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
@@ -167,7 +167,7 @@ impl ReadOperation {
         self.split_merges.clear();
         self.answers.append(&mut self.merged_answers);
         self.phase = Phase::Fetching { from: Some(node) };
-        self.send_read(node, FETCH_SLOT, true, None, turn);
+        self.send_read(node, FETCH_SLOT, Detail::Values, None, turn);
         self.conclude(turn, floors)
     }
 }

@@ -239,7 +239,8 @@ impl RegisterOperation {
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let may_have_intent = self.table(turn).is_some_and(Table::has_transactions);
         self.may_meet_intent = may_have_intent && next.set.may_be_blind();
-        let reserved_until = self.reserve(&set, turn, lent.register_keys);
+        let reserved_until =
+            self.reserve(&set, next.set.intent().is_some(), turn, lent.register_keys);
         self.may_be_overtaken = may_be_overtaken(set.len(), next.value.is_some(), turn.cluster);
         let mut nodes = self.ask_replicas(&[], turn);
         let (head, epoch, key) = (self.head(turn), self.epoch, self.key.clone());

@@ -10,6 +10,7 @@ use super::{
     Step, WaitingRequest,
 };
 use crate::admission;
+use crate::coordinator::abridged::AbridgedAnswers;
 use crate::coordinator::too_few_answers;
 use crate::membership::rebuild_tally;
 use crate::messages::operation::{Progress, not_done};
@@ -89,6 +90,9 @@ impl RegisterOperation {
         turn.observer.counters.round_attempts += 1;
         // Promises hold for one ballot. The states that came with earlier promises may have been replaced since.
         self.promises.clear();
+        self.first_promised = None;
+        self.abridged = AbridgedAnswers::default();
+        self.hedge_at = None;
         self.recollections.clear();
         self.values.clear();
         self.events.clear();
@@ -102,6 +106,9 @@ impl RegisterOperation {
             return self.ask_for_promises(turn, lent);
         }
         let reserved = self.take_reserved(lent.register_keys);
+        if reserved.is_none() && self.take_date_as_ballot(turn, lent.register_keys) {
+            return self.carry_out(None, turn, lent);
+        }
         let can_compute_at_once = reserved.is_some()
             || self.is_blind() && !self.takes_two_steps(turn, lent.register_keys);
         if can_compute_at_once && self.may_skip_promises(&mut lent.register_keys.fences, turn) {
@@ -116,7 +123,7 @@ impl RegisterOperation {
     }
 
     /// Whether plain writes ask for promises too, in order to continue the list of changes.
-    fn takes_two_steps(&self, turn: &Turn<'_>, register_keys: &RegisterKeys) -> bool {
+    pub(super) fn takes_two_steps(&self, turn: &Turn<'_>, register_keys: &RegisterKeys) -> bool {
         let Some(record) = turn.cluster.consensus.current() else { return false };
         !self.is_list_lost
             && register_keys.two_step.contains(&self.stored_key, record, turn.instant())
@@ -124,6 +131,16 @@ impl RegisterOperation {
 
     /// Decides how the present step goes on, after every answer.
     pub(super) fn conclude(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
+        if self.step == Step::Promises
+            && let Some((node, floor, set)) =
+                self.abridged.take(self.first_promised.iter(), &self.tally)
+        {
+            return match set {
+                Some(set) => self.on_promised(node, (set, Vec::new()), floor, turn, lent),
+                // A replica promises each ballot once. Later attempts ask all replicas for whole states.
+                None => self.begin_attempt(turn, lent),
+            };
+        }
         if self.step == Step::Promises
             && self.has_spared()
             && !(self.is_patient && self.tally.can_reach(self.promising()))

@@ -356,8 +356,9 @@ impl Computed {
                 self.version.is_none() && basis.latest.is_some_and(|it| it.absent_under() <= *floor)
             }
             // The second comparison is for an earlier request of this round, whose dot is later than all dates of the round.
-            Condition::Before(date) => {
-                basis.latest.is_some_and(|latest| latest.vector().greatest() < *date)
+            // Without a latest state, the date is the ballot, and the replicas compare it.
+            Condition::Before { date, .. } => {
+                basis.latest.is_none_or(|latest| latest.vector().greatest() < *date)
                     && self.version.as_ref().is_none_or(|version| version.dot.time < *date)
             }
             Condition::Value(expected) => match self.live(basis) {

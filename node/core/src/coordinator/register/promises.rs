@@ -1,5 +1,8 @@
 //! The first step of an attempt: the replicas promise to accept no lower ballot, and return their states.
 //!
+//! **Only a majority** is asked at first, and the peers among it abridge their states. The other replicas are asked if one is slow or
+//! refuses, or if the states differ.
+//!
 //! **Unchanged states keep their ballot** while nothing fails, because clients hold contexts that name it. So a round
 //! does not let its request overtake the last state (`crate::shard::states_in_transit`). And before it writes an unchanged state
 //! again, it waits for the replicas that may show that a majority holds the state.
@@ -13,9 +16,10 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
 use super::{RegisterOperation, RegisterTask, Step};
-use crate::coordinator::too_few_answers;
+use crate::coordinator::abridged::least_detail;
+use crate::coordinator::{reading_order, too_few_answers};
 use crate::messages::operation::Progress;
-use crate::messages::peer::{PeerPromise, Refusal, WireSet, out_of_line_values};
+use crate::messages::peer::{Detail, PeerPromise, Refusal, WireSet, out_of_line_values};
 use crate::replica::ReplicaRequest;
 use crate::shard::register_keys::LentToRound;
 use crate::turn::Turn;
@@ -37,6 +41,12 @@ impl RegisterOperation {
         let mut spared = lent.register_keys.in_transit.receivers(&self.stored_key, turn.instant());
         if self.attempt > 1 || self.is_rebuild() || self.has_repeated_call() {
             spared.clear();
+        } else if spared.is_empty() && !self.tally.is_joint() {
+            let spared = self.beyond_majority(turn);
+            self.ask_all_but(&spared, true, turn);
+            self.hedge_at =
+                self.has_spared().then(|| lent.hedge_delays.promises.hedge_at(turn.instant()));
+            return self.conclude(turn, lent);
         }
         self.ask_unasked(&spared, turn);
         if self.has_spared() {
@@ -45,20 +55,42 @@ impl RegisterOperation {
         self.conclude(turn, lent)
     }
 
+    /// The replicas that a majority of the most responsive ones does not need. There are none if it needs other datacenters, because
+    /// their distances are unknown.
+    fn beyond_majority(&self, turn: &Turn<'_>) -> Vec<NodeId> {
+        let mut order = reading_order(&self.tally, self.id.number(), turn);
+        let is_enough = |count: &usize| self.tally.can_reach(order[..*count].iter().copied());
+        let count =
+            (1..order.len()).find(is_enough).filter(|_| !turn.cluster.needs_far_nodes(&self.tally));
+        order.drain(..count.unwrap_or(order.len()));
+        order
+    }
+
     /// Asks all replicas for promises that were not asked yet, but those in `spared`.
     ///
     /// At first only this node's replica is asked for the out-of-line value, because it usually has the latest one. If
     /// no request needs the value, no replica is asked for it: a replica whose copy is damaged would refuse to promise.
     pub(super) fn ask_unasked(&mut self, spared: &[NodeId], turn: &mut Turn<'_>) {
+        self.ask_all_but(spared, false, turn);
+    }
+
+    fn ask_all_but(&mut self, spared: &[NodeId], may_abridge: bool, turn: &mut Turn<'_>) {
         let needs_value = self.is_tracked
             || self.requests.iter().any(|waiting| waiting.request.task.needs_value());
         for node in self.ask_replicas(spared, turn) {
+            let detail = if self.wants_values || (needs_value && node == turn.own()) {
+                Detail::Values
+            } else if may_abridge {
+                least_detail(node, turn.cluster)
+            } else {
+                Detail::Set
+            };
             let promise = PeerPromise {
                 head: self.head(turn),
                 epoch: self.epoch,
                 key: self.key.clone(),
                 ballot: (self.ballot.time, self.ballot.actor.0),
-                with_values: self.wants_values || (needs_value && node == turn.own()),
+                detail,
                 calls: self.asked_calls(node, turn),
             };
             turn.ask(node, self.id.request(self.slot(node)), ReplicaRequest::Promise(promise));
@@ -155,6 +187,10 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        if codec::is_abridged(&encoded) {
+            self.abridged.add(node, floor, encoded);
+            return self.conclude(turn, lent);
+        }
         let token = self.stored_key.token();
         let is_state = |set: &SiblingSet| {
             set.versions().len() <= 1 && set.versions().iter().all(|it| it.is_intact(token))
@@ -178,6 +214,13 @@ impl RegisterOperation {
         }
         self.tally.count(node);
         self.promises.push((node, floor, set));
+        let differs = !codec::has_same_pairs(
+            self.first_promised.get_or_insert_with(|| encoded.clone()),
+            &encoded,
+        );
+        if differs && self.hedge_at.take().is_some() {
+            self.ask_unasked(&[], turn);
+        }
         self.conclude(turn, lent)
     }
 
@@ -188,6 +231,10 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        self.hedge_at = None;
+        if !turn.cluster.needs_far_nodes(&self.tally) {
+            lent.hedge_delays.promises.on_answer(self.attempt_began, turn.instant());
+        }
         let states = self.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
         // Each state is judged under the floor of its replica. Otherwise an old state would win against a replica that
         // has garbage-collected the key's deletion.

@@ -72,8 +72,7 @@ impl RegisterOperation {
 
     /// The lane of the key, if its table has any.
     pub(super) fn lane(&self, turn: &Turn<'_>) -> Option<LaneId> {
-        let lanes = self.table(turn)?.tracking.as_ref()?.lanes;
-        Some(LaneId { table: self.routing.table, lane: lanes.lane_of(self.stored_key.token()) })
+        LaneId::of_item(&self.stored_key, turn.cluster.consensus.current()?)
     }
 
     /// Tells the publisher of the key's lane that the key has events, unless an answer to the publisher does.

@@ -48,6 +48,15 @@ impl RegisterRequest {
         }
     }
 
+    /// Whether the request may change its key, also in a transaction, and no earlier one can have done so.
+    pub(crate) fn is_new_write(&self) -> bool {
+        let task = match &self.task {
+            RegisterTask::Prepare(prepare) => &prepare.step,
+            task => task,
+        };
+        task.may_change() && !self.may_be_done
+    }
+
     /// Whether no client depends on the request. The steps of a transaction are tasks, but clients wait for them.
     pub(super) fn is_background(&self) -> bool {
         let is_step = matches!(self.task, RegisterTask::Prepare(_) | RegisterTask::Release { .. });
@@ -134,7 +143,11 @@ pub(crate) enum Condition {
         floor: HybridTime,
     },
     /// The ballot of the key, or the floor if it is absent, is earlier than this date.
-    Before(HybridTime),
+    Before {
+        date: HybridTime,
+        /// Whether the date may serve as the ballot.
+        is_ballot: bool,
+    },
     /// The cluster record of this epoch is in force, and the inner condition is true.
     Under(Epoch, Box<Condition>),
 }
@@ -208,7 +221,7 @@ impl RegisterTask {
         match self {
             Self::Write(_)
             | Self::Change {
-                condition: Condition::Any | Condition::Before(_),
+                condition: Condition::Any | Condition::Before { .. },
                 action: Action::Write(_),
             } => false,
             Self::Edit(task) => !task.edit.is_plain(),

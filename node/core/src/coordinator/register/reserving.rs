@@ -6,7 +6,7 @@ use quoit_ring::HybridTime;
 use quoit_storage::codec;
 use quoit_storage::version::SiblingSet;
 
-use super::{RegisterOperation, RegisterTask, WaitingRequest};
+use super::{Condition, RegisterOperation, RegisterTask, WaitingRequest};
 use crate::shard::briefly_reserved_keys::BrieflyReservedKeys;
 use crate::shard::register_keys::RegisterKeys;
 use crate::shard::reserved_keys::{Reserved, ReservedKeys, Term};
@@ -47,6 +47,7 @@ impl RegisterOperation {
     pub(super) fn reserve(
         &mut self,
         state: &Bytes,
+        has_intent: bool,
         turn: &Turn<'_>,
         register_keys: &mut RegisterKeys,
     ) -> Option<HybridTime> {
@@ -56,15 +57,12 @@ impl RegisterOperation {
         let held = former.filter(|_| continues).map(|it| (it.term, it.until));
         let wants_long = matches!(held, Some((Term::Long, _)))
             || (self.may_be_repeated() && register_keys.reserved.count(&self.stored_key));
-        if (wants_long || self.deserves_brief_reservation())
-            && !self.tally.is_joint()
-            && !codec::has_out_of_line(state)
-        {
+        let wants_brief = self.deserves_brief_reservation(has_intent);
+        if (wants_long || wants_brief) && !self.tally.is_joint() && !codec::has_out_of_line(state) {
             let mut reserve_for = |term| self.reserve_for(term, held, state, turn, register_keys);
             let long = wants_long.then(|| reserve_for(Term::Long)).flatten();
-            self.reserving = long.or_else(|| {
-                self.deserves_brief_reservation().then(|| reserve_for(Term::Brief)).flatten()
-            });
+            self.reserving =
+                long.or_else(|| wants_brief.then(|| reserve_for(Term::Brief)).flatten());
         }
         match &self.reserving {
             Some(it) => Some(it.until).filter(|_| held != Some((it.term, it.until))),
@@ -74,15 +72,16 @@ impl RegisterOperation {
     }
 
     /// Whether the next state leaves work for a further round, which this node will soon coordinate.
-    fn deserves_brief_reservation(&self) -> bool {
-        // Events are trimmed. But any primary may coordinate a rebuild, and the trim would have to take the key from it.
-        !self.events.is_empty() && !self.is_rebuild()
+    fn deserves_brief_reservation(&self, has_intent: bool) -> bool {
+        // Events are trimmed, and intents released. But any primary may coordinate a rebuild, and the next round would have to take the key from it.
+        (has_intent || !self.events.is_empty()) && !self.is_rebuild()
     }
 
-    /// Whether the round has a request whose repetitions would gain from a long reservation. Plain writes to untracked tables
+    /// Whether the round has a request whose repetitions would gain from a long reservation. Plain writes to untracked tables and entries
     /// need no promises anyway, so they only keep a reservation.
     fn may_be_repeated(&self) -> bool {
         self.requests.iter().any(|waiting: &WaitingRequest| match &waiting.request.task {
+            RegisterTask::Change { condition: Condition::Before { .. }, .. } => false,
             RegisterTask::Change { .. } | RegisterTask::Prepare(_) => true,
             RegisterTask::Edit(task) => self.is_tracked || !task.edit.is_plain(),
             RegisterTask::Write(_) => self.is_tracked,

@@ -13,6 +13,7 @@ use quoit_storage::version::{Content, Dot, OutOfLineValue, SiblingSet, Version};
 use super::super::floors::Floors;
 use super::super::portion;
 use super::super::{SET_BYTES_MAX, encode_to_send};
+use crate::coordinator::abridged::expand_row;
 use crate::messages::parts::client_key;
 use crate::messages::peer::{WireRow, WireSet, out_of_line_values};
 use crate::turn::expiry::rules;
@@ -107,7 +108,7 @@ impl Merging<'_> {
         }
         let mut merged: Vec<Compared> = Vec::with_capacity(rows.len());
         let (mut items, mut bytes) = (0, 0);
-        for (key, held) in self.direction.walk(rows.into_iter()) {
+        for (key, mut held) in self.direction.walk(rows.into_iter()) {
             // Replicas may hold different siblings, so the merged rows may be larger than any replica's page.
             bytes += key.len() + held.iter().map(|(_, set)| wire_bytes(set)).sum::<usize>();
             if let Some((last, _)) = merged.last()
@@ -115,6 +116,9 @@ impl Merging<'_> {
             {
                 let end = last.key.bytes().clone();
                 return Ok((merged, Some(end)));
+            }
+            if !expand_row(&mut held) {
+                return Err(Unmerged::Lacks);
             }
             let (row, behind) = self.merge_row(key, held, &nodes)?;
             items += usize::from(row.set.is_live(self.at));
@@ -132,6 +136,10 @@ impl Merging<'_> {
     ) -> Result<Compared, Unmerged> {
         let key =
             StoredKey::from_bytes(key).map_err(|error| Unmerged::Trouble(error.to_string()))?;
+        let first = &held[0].1.0;
+        let is_unanimous =
+            held.len() == nodes.len() && held.iter().all(|(_, (set, _))| set == first);
+        let unanimous = is_unanimous.then(|| first.clone());
         let (mut sets, mut values) = (BTreeMap::new(), Vec::new());
         for (node, (encoded, out_of_line)) in held {
             let set = codec::decode(&encoded)
@@ -144,7 +152,11 @@ impl Merging<'_> {
         let set_of = |node: &NodeId| sets.get(node).cloned().unwrap_or_default();
         let answers = nodes.iter().map(|node| (self.floors.of(*node), set_of(node)));
         let set = SiblingSet::merge_under_floors(answers, self.policy);
-        let encoded = encode_to_send(&set).map_err(Unmerged::Trouble)?;
+        // Encoding would copy the values.
+        let encoded = match unanimous.filter(|_| sets.get(&nodes[0]) == Some(&set)) {
+            Some(encoded) => encoded,
+            None => encode_to_send(&set).map_err(Unmerged::Trouble)?,
+        };
         let last_returned = portion::last_that_fits(&encoded, self.at, self.message_bytes_max);
         let is_too_large = codec::whole_bytes(&set) > self.message_bytes_max;
         // The answer contains no expired values. A large set's replicas are not repaired here either, so its

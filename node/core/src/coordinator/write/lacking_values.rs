@@ -11,7 +11,7 @@ use quoit_storage::version::{Actor, Dot};
 use super::super::describe_refusal;
 use super::WriteOperation;
 use crate::messages::operation::Progress;
-use crate::messages::peer::{PeerRead, Refusal, WireSet};
+use crate::messages::peer::{Detail, PeerRead, Refusal, WireSet};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
 
@@ -41,7 +41,7 @@ impl WriteOperation {
         let read = PeerRead {
             head,
             key: self.key.clone(),
-            with_values: true,
+            detail: Detail::Values,
             takes_floor: true,
             after,
             part: None,

@@ -6,11 +6,14 @@
 //!   only offers events: if a publisher is merely behind, a round for each key would slow the publisher down further.
 //! - A **full pass** begins at the front. It has a round settle each key that is still there. The other replicas report too, a
 //!   little later, because only they may hold the state. Full passes take at most a quarter of the time.
+//!   In a long list, it too only offers the events of a lane that **advances**, which means that its first key changes. A key that is
+//!   stuck becomes the first one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quoit_ring::tracking::Lane;
 use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex, WallTime};
 use quoit_storage::layout::due_prefix;
 use quoit_storage::store::{DueKey, DueKeys, DueSearch};
@@ -27,6 +30,11 @@ const FULL_PAUSE_MS: (u64, u64) = (1_000, 30_000);
 const BUSY_KEYS: usize = 256;
 /// Maximum number of successive full passes that leave the keys of other first replicas alone, because they are busy.
 const BUSY_PASSES_MAX: u8 = 3;
+
+/// Number of overdue keys above which a list is long.
+const LONG_KEYS: usize = 32;
+/// How long the first key of a lane may stay while the lane still advances, in milliseconds. A batch between datacenters takes seconds.
+const ADVANCE_MS: u64 = 5_000;
 
 /// The due list of a table, as the job knows it.
 pub(super) struct List {
@@ -48,7 +56,14 @@ struct Progress {
     full_at: Instant,
     /// Number of successive full passes that were busy.
     busy_passes: u8,
+    /// The lanes of the last full pass.
+    fronts: Fronts,
+    /// Whether that pass has found a long list.
+    is_long: bool,
 }
+
+/// For each lane: the due time of its first key with events, and since when that is so.
+type Fronts = BTreeMap<Lane, (HybridTime, Instant)>;
 
 struct Pass {
     /// Where the next step begins.
@@ -59,6 +74,9 @@ struct Pass {
     began: Instant,
     /// Number of keys so far of which this replica is the first one.
     own_keys: usize,
+    /// Number of all keys so far.
+    keys: usize,
+    fronts: Fronts,
 }
 
 /// What is done for a key that is overdue.
@@ -98,7 +116,15 @@ impl List {
     pub(super) fn begin_pass(&mut self, time: HybridTime, now: Instant) {
         let is_full = self.progress.full_at <= now;
         let until = before(time, OVERDUE_MS);
-        let pass = Pass { from: Bytes::new(), until, is_full, began: now, own_keys: 0 };
+        let pass = Pass {
+            from: Bytes::new(),
+            until,
+            is_full,
+            began: now,
+            own_keys: 0,
+            keys: 0,
+            fronts: Fronts::new(),
+        };
         self.progress.pass.get_or_insert(pass);
     }
 
@@ -118,10 +144,20 @@ impl List {
     }
 
     /// Decides what is done for a key of the pass. `is_first`: this replica is the key's first one.
-    pub(super) fn report(&mut self, key: &DueKey, is_first: bool) -> Report {
-        let Progress { pass, reported, busy_passes, .. } = &mut self.progress;
+    pub(super) fn report(&mut self, key: &DueKey, lane: Option<Lane>, is_first: bool) -> Report {
+        let Progress { pass, reported, busy_passes, fronts, is_long, .. } = &mut self.progress;
         let Some(pass) = pass else { return Report::Nothing };
         pass.own_keys += usize::from(is_first);
+        pass.keys += 1;
+        let advances = lane.filter(|_| key.has_events).is_some_and(|lane| {
+            let same = fronts.get(&lane).copied().filter(|(due, _)| *due == key.due);
+            let (_, since) =
+                pass.fronts.entry(lane).or_insert(same.unwrap_or((key.due, pass.began)));
+            pass.began.ms_since(*since) < ADVANCE_MS
+        });
+        if advances && (*is_long || pass.keys > LONG_KEYS) {
+            return if is_first { Report::Offer } else { Report::Nothing };
+        }
         let is_new = key.due > *reported;
         let is_left =
             pass.is_full && *busy_passes == 0 && key.due <= before(pass.until, OTHERS_WAIT_MS);
@@ -149,6 +185,8 @@ impl List {
             progress.full_at = now.plus_ms(pause_ms);
             let is_busy = pass.own_keys > BUSY_KEYS && progress.busy_passes < BUSY_PASSES_MAX;
             progress.busy_passes = if is_busy { progress.busy_passes + 1 } else { 0 };
+            progress.is_long = pass.keys > LONG_KEYS;
+            progress.fronts = pass.fronts;
         }
     }
 }

@@ -18,7 +18,7 @@ use super::parking::Parked;
 use crate::messages::lane::LaneState;
 use crate::messages::tasks::{LaneEvent, TaskDone, WireEventId};
 
-/// Maximum number of appended events that are remembered. An offer that is older than all of them needs a read.
+/// Maximum number of appended events that are remembered, unless more keys wait. An offer that is older than all of them needs a read.
 const RECENT_MAX: usize = 2_048;
 /// The memory that a key takes beside its bytes.
 const KEY_OVERHEAD_BYTES: usize = 256;
@@ -79,10 +79,15 @@ impl Backlog {
         }
     }
 
+    /// The answer to a trim says what is left in the outbox. So the reports that came meanwhile need no read.
+    pub(super) fn on_trimmed(&mut self, key: &Key) {
+        self.unread.remove(key);
+    }
+
     /// This publisher has appended a batch.
     pub(super) fn on_appended(&mut self, state: &LaneState) {
         self.recent.extend(state.events.iter().map(|(event, _)| event.id));
-        while self.recent.len() > RECENT_MAX
+        while self.recent.len() > RECENT_MAX.max(self.ready.places.len())
             && let Some(oldest) = self.recent.pop_first()
         {
             self.horizon = self.horizon.max(oldest.0.0);

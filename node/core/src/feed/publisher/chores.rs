@@ -45,12 +45,12 @@ pub(super) struct Chores {
 }
 
 impl Chore {
-    /// The table, the key and the task. `date` is the time of the stamp of the lane's state.
+    /// The table, the key and the task. `condition` is that of entries, with their date.
     pub(super) fn task(
         &self,
         lane: LaneId,
         log: TableId,
-        date: HybridTime,
+        condition: PutCondition,
     ) -> (TableId, Key, KeyTask) {
         match self.clone() {
             // Repetitions write the same bytes with the same expiry, so they need no condition.
@@ -64,7 +64,6 @@ impl Chore {
             }
             Self::Entry(index, key, value, _) => {
                 let (value, expires) = value.unzip();
-                let condition = PutCondition::Before(date);
                 (index, key, KeyTask::Put { value, expires: expires.flatten(), condition })
             }
             Self::Trim(key, last) => (lane.table, key, KeyTask::Trim(last)),
@@ -175,22 +174,25 @@ pub(super) fn note_entries(
     if indexes.clone().next().is_none() {
         return;
     }
-    let values = [(event.event.old.as_ref(), false), (event.event.new.first(), true)];
-    for (sibling, is_new) in values {
-        let Some(Sibling { value, expires, .. }) = sibling else { continue };
-        let value = IndexedValue::new(&event.event.key, value, table.schema.is_some(), ring_key)
-            .for_indexes(indexes.clone().map(|index| &index.definition));
-        for index in indexes.clone() {
-            // A value that is older than the index may have fields that are too long. It has no entry.
-            let key = if is_new {
-                value.entry_key(&index.definition)
-            } else {
-                value.key_to_delete(&index.definition)
-            };
-            if let Ok(key) = key {
-                let written = is_new.then(|| (value.entry_value(&index.definition), *expires));
-                entries.insert((index.id, key), written);
-            }
+    let [old, new] = [event.event.old.as_ref(), event.event.new.first()].map(|sibling| {
+        let Sibling { value, expires, .. } = sibling?;
+        let value = IndexedValue::new(&event.event.key, value, table.schema.is_some(), ring_key);
+        Some((value.for_indexes(indexes.clone().map(|index| &index.definition)), *expires))
+    });
+    for Index { id, definition, phase, .. } in indexes {
+        // A value that is older than the index may have fields that are too long. It has no entry.
+        let entry_of = |(value, expires): &(IndexedValue<'_>, Option<HybridTime>)| {
+            Some((value.entry_key(definition).ok()?, (value.entry_value(definition), *expires)))
+        };
+        let deleted = old.as_ref().and_then(|(value, _)| value.key_to_delete(definition).ok());
+        let written = new.as_ref().and_then(entry_of);
+        // An earlier event or the sweep has written the old entry. But a sweep that is not finished relies on this event.
+        let may_stay =
+            *phase == Phase::Active && deleted.as_ref() == written.as_ref().map(|(key, _)| key);
+        if may_stay && old.as_ref().and_then(entry_of) == written {
+            continue;
         }
+        entries.extend(deleted.map(|key| ((*id, key), None)));
+        entries.extend(written.map(|(key, value)| ((*id, key), Some(value))));
     }
 }

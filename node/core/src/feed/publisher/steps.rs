@@ -15,14 +15,14 @@ use std::sync::Arc;
 
 use quoit_protocol::Key;
 use quoit_ring::tracking::Tracking;
-use quoit_ring::{ClusterRecord, HybridTime, Table, TableId};
+use quoit_ring::{ClusterRecord, Table, TableId};
 
 use super::Tasks;
 use super::backlog::Backlog;
 use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
 use super::parking::{Parked, outage_of_entries};
-use crate::messages::handshake::RULES_SINCE;
+use crate::messages::handshake::{ABRIDGED_SINCE, RULES_SINCE};
 use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
 use crate::observer::stalls::Stall;
@@ -31,8 +31,6 @@ use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::own_requests::OwnMessage;
 
-/// Maximum number of unanswered tasks of one lane.
-const OPEN_MAX: usize = 64;
 /// Maximum number of keys that are read at once. Each may return an event with two large values.
 const READS_MAX: usize = 16;
 /// How long a finished batch stays in the lane's state, in milliseconds. If no other follows, an empty one ends its due time.
@@ -202,6 +200,9 @@ impl Publisher {
                 if let Some(chores) = &mut self.chores {
                     chores.on_answer(&chore, done.is_some());
                 }
+                if let (Chore::Trim(key, _), Some(_)) = (&chore, &done) {
+                    self.backlog.on_trimmed(key);
+                }
                 if let (Chore::Trim(key, _) | Chore::Clear(key, _), Some(done)) = (chore, done) {
                     self.parked.0.remove(&key);
                     self.backlog.on_read(key, done);
@@ -299,10 +300,15 @@ impl Publisher {
 
     fn finish(&mut self, around: &mut Surroundings<'_, '_>) {
         let date = self.stamp.map(|stamp| stamp.0).unwrap_or_default();
-        while self.open < OPEN_MAX
+        let cluster = around.turn.cluster;
+        let is_known =
+            cluster.have_all_spoken(ABRIDGED_SINCE) && cluster.has_none_before(ABRIDGED_SINCE);
+        let condition =
+            if is_known { PutCondition::OnlyAt(date) } else { PutCondition::Before(date) };
+        while around.tasks.has_room(self.open)
             && let Some(chore) = self.chores.as_mut().and_then(Chores::next)
         {
-            let task = chore.task(around.lane, around.tracking.log, date);
+            let task = chore.task(around.lane, around.tracking.log, condition);
             self.ask(Purpose::Chore(chore), task, around);
         }
         if self.open > 0 {
@@ -319,7 +325,7 @@ impl Publisher {
         let Some(chores) = &mut self.chores else { return false };
         let mut is_outage = true;
         for chore in chores.failed() {
-            let (table, key, _) = chore.task(around.lane, around.tracking.log, HybridTime::ZERO);
+            let (table, key, _) = chore.task(around.lane, around.tracking.log, PutCondition::Any);
             if let Chore::Store { .. } = chore {
                 // Readers would find a gap.
                 Stall::Lane.find(around.lane.table, (table, &key.partition), around.turn);

@@ -9,12 +9,20 @@ use quoit_storage::stored::Flag;
 
 use super::send;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
+use crate::feed::back_pressure::{BackPressure, age_ms};
 use crate::messages::flags::{AskFlag, FlagAction, FlagAnswer, Published, ReplicaFlag, WireFlag};
 use crate::turn::Turn;
 
-/// A node asks about the flag of a key.
-pub(crate) fn on_question(from: NodeId, request: u64, question: AskFlag, turn: &mut Turn<'_>) {
-    let admitted = admit(question, turn).filter(|_| !turn.is_storage_full());
+/// A node asks about the flag of a key. `lag_ms` is the lag of its table at this node.
+pub(crate) fn on_question(
+    from: NodeId,
+    request: u64,
+    question: AskFlag,
+    lag_ms: u64,
+    pressure: &mut BackPressure,
+    turn: &mut Turn<'_>,
+) {
+    let admitted = admit(question, lag_ms, pressure, turn).filter(|_| !turn.is_storage_full());
     match admitted
         .and_then(|(storage, is_active)| Some((turn.verify_disk(storage).ok()?, is_active)))
     {
@@ -26,7 +34,12 @@ pub(crate) fn on_question(from: NodeId, request: u64, question: AskFlag, turn: &
 }
 
 /// The request to the storage worker, and whether the table's feed is active.
-fn admit(question: AskFlag, turn: &Turn<'_>) -> Option<(StorageRequest, bool)> {
+fn admit(
+    question: AskFlag,
+    lag_ms: u64,
+    pressure: &mut BackPressure,
+    turn: &Turn<'_>,
+) -> Option<(StorageRequest, bool)> {
     let record =
         turn.cluster.consensus.current().filter(|_| turn.cluster.continuity.is_confirmed())?;
     let table = record.table_by_id(question.table)?;
@@ -41,7 +54,11 @@ fn admit(question: AskFlag, turn: &Turn<'_>) -> Option<(StorageRequest, bool)> {
     let change = match question.action {
         FlagAction::Read => return Some((StorageRequest::ReadFlag(key, placement), is_active)),
         FlagAction::Clear(Published { dots, at }) => {
-            FlagChange::Published(codec::decode(&dots).ok()?, at)
+            let set = codec::decode(&dots).ok()?;
+            // An event about an expiry is younger than its write, so the lag has to confirm the age.
+            let age_ms = age_ms(set.vector().greatest(), turn).min(lag_ms);
+            pressure.on_published(&key, age_ms, table.options.replication.into(), turn);
+            FlagChange::Published(set, at)
         }
         FlagAction::AwaitExpiry => FlagChange::Expiring(HybridTime::at(feed.began)),
     };

@@ -106,6 +106,7 @@ impl Settling {
         // First the clock, so that no further dot is at or before `until`. Then the barrier, which makes the writes
         // with earlier dots durable before the promise is sent.
         turn.outbox.clock.observe(until);
+        turn.outbox.closed_time().close(until);
         let number = self.number(Request::Promise { until, to });
         turn.outbox.ask_storage_settling(number, StorageRequest::Barrier);
         Ok(())

@@ -67,6 +67,8 @@ fn a_due_time_from_a_wrong_clock_holds_a_key_for_a_second() {
 fn a_release_enters_the_full_queue_of_its_key() {
     let mut bank = Bank::opened(5);
     let it = bank.prepared(PATIENT_MS);
+    // While the key is reserved, the writes would leave its queue at once, to wait for the intent.
+    bank.world.run_ms(1_100);
     assert!(bank.commit(&it));
     let at = bank.coordinators("a")[0];
     let writes: Vec<_> =

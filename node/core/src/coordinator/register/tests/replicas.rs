@@ -16,7 +16,7 @@ use quoit_storage::version::{Actor, Content, Dot, OutOfLineValue, SiblingSet, Ve
 use super::super::*;
 use crate::event::{ConnectionId, Effect, StorageRequest, Tag};
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
-use crate::messages::peer::{PeerMessage, Refusal, out_of_line_values, wire_values};
+use crate::messages::peer::{Detail, PeerMessage, Refusal, out_of_line_values, wire_values};
 use crate::replica::ReplicaAnswer;
 use crate::shard::register_keys::LentToRound;
 use crate::time::Instant;
@@ -190,7 +190,8 @@ impl Coordinator {
                 Effect::ToPeer { to, request, message: PeerMessage::PromiseKey(promise) } => {
                     let (time, actor) = promise.ballot;
                     let ballot = Dot { time, actor: Actor(actor) };
-                    let message = Message::Promise { ballot, with_values: promise.with_values };
+                    let message =
+                        Message::Promise { ballot, with_values: promise.detail == Detail::Values };
                     self.asked.push_back((to, request, message));
                 }
                 Effect::ToPeer { to, request, message: PeerMessage::AcceptKey(accept) } => {
@@ -208,6 +209,11 @@ impl Coordinator {
                 }
                 other => panic!("{other:?}"),
             }
+        }
+        // Each round hedges at once, so that a test can choose which replicas answer.
+        if let Some(hedge_at) = self.operation.as_mut().and_then(|it| it.hedge_at.as_mut()) {
+            *hedge_at = self.bench.now();
+            self.step(RegisterOperation::on_deadline);
         }
     }
 

@@ -16,8 +16,8 @@ use super::{Purpose, Transfer, TransferId, Transfers};
 use crate::event::{StorageAnswer, StorageRequest};
 use crate::messages::parts::client_key;
 use crate::messages::peer::{
-    MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, ReadAnswer, Refusal, WireValue,
-    wire_values,
+    Detail, MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, ReadAnswer, Refusal,
+    WireValue, wire_values,
 };
 use crate::repair::anti_entropy::job::{Failure, JobResult};
 use crate::repair::anti_entropy::serve::{is_merged, mutation_of};
@@ -114,7 +114,7 @@ impl Transfers {
         let message = PeerRead {
             head: transfer.replica_head(id, key, turn),
             key: client_key(key),
-            with_values: true,
+            detail: Detail::Values,
             takes_floor: true,
             after,
             part: None,

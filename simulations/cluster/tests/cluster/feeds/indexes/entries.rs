@@ -1,7 +1,7 @@
 //! The writes of a global index's entries: their dates, and their order with the trims.
 
 use quoit_core::Effect;
-use quoit_core::peer::PeerMessage;
+use quoit_core::peer::{AskPromise, PeerMessage};
 use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
 use quoit_protocol::Key;
 use quoit_protocol::index::IndexedValue;
@@ -84,6 +84,34 @@ fn a_date_counts_although_it_is_ahead_of_the_clock_of_the_coordinator() {
     it.write_now(put("k", &order("ann", 1)));
     it.world.run_ms(300);
     assert_eq!(it.found(node(1), "ann").len(), 1);
+}
+
+#[test]
+fn a_date_that_may_be_settled_is_no_ballot() {
+    let mut it = Tracked::new(9, tracking(by_user()));
+    let (index, entry) = (it.index_id(), it.entry_key("k", &order("ann", 1)));
+    let mut is_ballot = |is_promised: bool| {
+        let date = it.world.get(node(2), it.table, "k").expect("all nodes run").time;
+        it.world.run_ms(100);
+        if is_promised {
+            let epoch = it.world.record(node(2)).epoch;
+            it.world.tell(
+                node(1),
+                node(2),
+                AskPromise { epoch, time: date, until: date, is_clear: false },
+            );
+        }
+        let head = it.world.head(node(2), index, &entry.partition);
+        let task =
+            KeyTask::Put { value: None, expires: None, condition: PutCondition::OnlyAt(date) };
+        it.deliver(node(2), Box::new(PeerTask { head, key: entry.clone(), task }));
+        let ballot = it.world.latest_state(index, &entry).ballot().expect("the entry is written");
+        assert!(ballot.time >= date);
+        ballot.time == date
+    };
+    assert!(!is_ballot(false), "an earlier process may have promised");
+    assert!(is_ballot(false));
+    assert!(!is_ballot(true));
 }
 
 /// The lag counts the events in outboxes. So it would hide a missing entry if the event were trimmed first.

@@ -1,0 +1,66 @@
+//! Which replica a scan asks next, and for how much.
+
+use quoit_ring::NodeId;
+
+use super::{ROUND_SLOTS, ScanOperation};
+use crate::coordinator::abridged::least_detail;
+use crate::coordinator::floors::understands_floors;
+use crate::messages::peer::{Detail, PeerPage};
+use crate::replica::ReplicaRequest;
+use crate::turn::Turn;
+
+impl ScanOperation {
+    /// Asks R replicas for their pages. All but the first one may abridge their rows, if the pages will be merged.
+    pub(super) fn ask_first(&mut self, turn: &mut Turn<'_>) {
+        self.ask_next(turn);
+        let may_abridge = !self.wants_all_values && self.parts.folders.is_none();
+        for _ in 1..self.parts.tally.required() {
+            let Some(node) = self.next_replica(turn) else { return };
+            let detail =
+                if may_abridge { least_detail(node, turn.cluster) } else { self.whole_detail() };
+            self.ask(node, detail, turn);
+        }
+    }
+
+    /// Asks one more replica for its whole page. Returns whether there was one.
+    pub(super) fn ask_next(&mut self, turn: &mut Turn<'_>) -> bool {
+        let Some(node) = self.next_replica(turn) else { return false };
+        self.ask(node, self.whole_detail(), turn);
+        true
+    }
+
+    /// The next replica that can be reached and that the level needs.
+    fn next_replica(&self, turn: &Turn<'_>) -> Option<NodeId> {
+        let tally = &self.parts.tally;
+        let is_free = |node: &NodeId| {
+            tally.is_unasked(*node)
+                && !tally.is_learner(*node)
+                && self.parts.can_ask(*node, turn.cluster)
+        };
+        tally.most_helpful(self.order.iter().copied().filter(is_free))
+    }
+
+    /// Out-of-line values are large, so one replica sends them: the first one, or one that is asked when no other answer is
+    /// outstanding.
+    fn whole_detail(&self) -> Detail {
+        let is_wanted = self.wants_all_values || !self.parts.tally.has_waiting();
+        if is_wanted && !self.parts.has_only_keys { Detail::Values } else { Detail::Set }
+    }
+
+    fn ask(&mut self, node: NodeId, detail: Detail, turn: &mut Turn<'_>) {
+        let slot = self.parts.tally.slot(node).expect("the order is of the list's nodes");
+        let page = PeerPage {
+            head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
+            from: self.parts.from.clone(),
+            to: self.parts.to.clone(),
+            rows_max: self.stretch_rows,
+            detail,
+            takes_floor: understands_floors(node, turn.cluster),
+            folders: self.folders_for(node, turn),
+        };
+        self.parts.tally.ask(node);
+        let slot = self.round * ROUND_SLOTS + u16::try_from(slot).expect("N has 8 bits");
+        let page = ReplicaRequest::Page(page, self.parts.direction);
+        turn.ask(node, self.parts.id.request(slot), page);
+    }
+}
