@@ -12,6 +12,8 @@ use crate::{ClientRequest, ClientResponse, Failure, FailureCode, Item, Key, Page
 pub const QUOTAS_SINCE: u16 = 7;
 /// A request costs one unit, and one more for each this many bytes.
 pub const UNIT_BYTES: usize = 16 << 10;
+/// The first words of [`lag_message`]. They are part of the protocol, and begin with those of [`Exceeded::Rate`].
+const LAG_BEGINNING: &str = "throttled: the feed or the indexes of ";
 
 /// The limit of a table for which a request was refused. The request is certainly not done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +34,7 @@ impl Exceeded {
     }
 
     /// The first words of a refusal. They are part of the protocol.
-    #[doc(hidden)]
-    pub fn beginning(self) -> &'static str {
+    fn beginning(self) -> &'static str {
         match self {
             Self::Rate => "throttled: ",
             Self::Bytes => "table full: ",
@@ -82,7 +83,22 @@ pub fn account_of(table: TableId, owner: &Table) -> TableId {
     if owner.facts().is_bookkeeping { table } else { owner.id }
 }
 
+/// The message with which a write is throttled because its table lags.
+#[doc(hidden)]
+pub fn lag_message(table: &Table) -> String {
+    format!(
+        "{LAG_BEGINNING}{} are far behind: write less, and see the lag in `quoit status`",
+        table.name
+    )
+}
+
 impl Failure {
+    /// Whether a write was throttled because its table lags, and not for a quota.
+    #[doc(hidden)]
+    pub fn is_for_lag(&self) -> bool {
+        self.message.starts_with(LAG_BEGINNING)
+    }
+
     /// The limit of a table that has caused this failure, if any.
     pub fn exceeded(&self) -> Option<Exceeded> {
         Exceeded::of(self.code, &self.message)

@@ -69,9 +69,8 @@ impl Session {
         let table =
             self.record.as_ref().zip(line).and_then(|(record, table)| record.table_or_owner(table));
         // An exempt operation says so only if the session's record has the quota.
-        let is_exempt = self.operations[&id].operation.retry.throttling == Throttling::Exempt;
-        // A table that is throttled for its feed has no quota to learn of.
-        if table.is_some_and(|table| !table.quota.is_set() && (is_exempt || !table.is_tracked())) {
+        let is_for_lag = self.operations[&id].failure.as_ref().is_some_and(|it| it.is_for_lag());
+        if table.is_some_and(|table| !table.quota.is_set()) && !is_for_lag {
             self.ask_record(node, effects);
         }
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
@@ -102,7 +101,13 @@ impl Session {
             !operation.request.is_watch() && operation.retry.throttling != Throttling::Exempt
         };
         let line = if !self.lines.is_empty() && is_charged(&id) { self.line_of(id) } else { None };
-        match line.is_some() && self.lines.contains_key(&line) {
+        // Lag concerns only the writes of some lanes. So it holds back no read, and lets no write fail unsent.
+        let holds_back = |line: &Line| {
+            let operation = &self.operations[&id].operation;
+            !line.refusal.is_for_lag()
+                || (operation.request.is_write() && operation.retry.throttling != Throttling::Fail)
+        };
+        match line.is_some() && self.lines.get(&line).is_some_and(holds_back) {
             true => self.wait_in_line(now, id, line, effects),
             false => self.dispatch(now, id, effects),
         }

@@ -389,6 +389,7 @@ impl NodeCore {
         let lent = Lent {
             dots: &mut self.shard.dots,
             hints: &mut self.shard.hints,
+            back_pressure: &mut self.shard.back_pressure,
             register_keys: &mut self.shard.register_keys,
             hedge_delays: &mut self.shard.hedge_delays,
             floors: &self.shard.floors,

@@ -173,5 +173,5 @@ impl Watcher for World {
 
 /// The operations that clients have asked a shard for. Several rebuilds of a key may share one round.
 fn asked_for(core: &quoit_core::NodeCore) -> usize {
-    core.operation_count().saturating_sub(core.rebuild_count())
+    core.foreground_count().saturating_sub(core.rebuild_count())
 }

@@ -1,6 +1,6 @@
 //! Abridged answers. Replicas nearly always hold the same pairs, so only the first one that is asked sends them. The others send
 //! [abridged sets](quoit_storage::codec::abridge), which count once a whole answer has restored them, byte for byte. Otherwise the
-//! replica is asked again. So nothing is decided from a hash, and the same replicas answer as without it.
+//! replica is asked again. So the same replicas answer, and their answers are merged as ever.
 
 use bytes::Bytes;
 use quoit_ring::{HybridTime, NodeId};

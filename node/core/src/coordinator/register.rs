@@ -114,6 +114,8 @@ pub(crate) struct RegisterOperation {
     routing: Routing,
     key: Key,
     stored_key: StoredKey,
+    /// Whether the round has begun with nothing but trims, entries and other work of feeds and indexes.
+    is_of_job: bool,
     began: Instant,
     /// The requests without an answer, in the order in which they are carried out.
     requests: Vec<WaitingRequest>,
@@ -140,6 +142,8 @@ pub(crate) struct RegisterOperation {
     is_patient: bool,
     /// When the other replicas are asked for promises, while only a majority was.
     hedge_at: Option<Instant>,
+    /// When each replica was asked for its promise.
+    asked_at: SmallVec<[(NodeId, Instant); 3]>,
     /// Whether later messages to a replica may arrive before the state that was sent.
     may_be_overtaken: bool,
     /// Longest pause before the next attempt.
@@ -254,6 +258,13 @@ impl RegisterOperation {
             key,
             stored_key,
             began: turn.instant(),
+            is_of_job: requests.iter().all(|it| {
+                matches!(
+                    it.task,
+                    RegisterTask::Upkeep(_)
+                        | RegisterTask::Change { condition: Condition::Before { .. }, .. }
+                )
+            }),
             requests: requests.into_iter().map(WaitingRequest::new).collect(),
             attempt: 0,
             attempt_began: turn.instant(),
@@ -267,6 +278,7 @@ impl RegisterOperation {
             patience_ends: None,
             is_patient: true,
             hedge_at: None,
+            asked_at: SmallVec::new(),
             may_be_overtaken: false,
             pause_ms_max: PAUSE_MS_FIRST,
             promises: Vec::new(),
@@ -315,6 +327,10 @@ impl RegisterOperation {
         Fence { epoch: Some(self.epoch), ..self.routing.fence() }
     }
 
+    pub(crate) fn is_of_job(&self) -> bool {
+        self.is_of_job
+    }
+
     pub(crate) fn stored_key(&self) -> &StoredKey {
         &self.stored_key
     }
@@ -352,6 +368,12 @@ impl RegisterOperation {
         }
         if let Some(refusal) = answer.refusal().cloned() {
             return self.on_refused(from, &refusal, turn, lent);
+        }
+        let is_measured = self.step == Step::Promises && !turn.cluster.is_far(from);
+        if is_measured
+            && let Some((_, asked)) = self.asked_at.iter().find(|(node, _)| *node == from)
+        {
+            lent.hedge_delays.promises.on_answer(*asked, turn.instant());
         }
         match (self.step, answer) {
             (Step::Promises, ReplicaAnswer::Read(Ok(found), floor)) => {

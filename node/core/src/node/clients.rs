@@ -244,7 +244,7 @@ impl NodeCore {
 
     /// Whether the maximum number of operations is in progress.
     pub(super) fn is_full(&self) -> bool {
-        self.operation_count() >= self.cluster.config.operations_max
+        self.foreground_count() >= self.cluster.config.operations_max
     }
 
     /// The failure for every new operation while the node is stopping, departing or full; `None` if operations may begin.
@@ -278,7 +278,7 @@ impl NodeCore {
     /// The failure for a client whose connections together have its share of this node's operations.
     fn share_refusal(&mut self, rights: &Rights, now: Now) -> Option<Failure> {
         let most = self.cluster.config.operations_max;
-        if self.shard.pending.in_flight.has_room_for(rights.tenant(), self.operation_count(), most)
+        if self.shard.pending.in_flight.has_room_for(rights.tenant(), self.foreground_count(), most)
         {
             return None;
         }
@@ -429,8 +429,9 @@ impl NodeCore {
         }
         let problem = self.coordination_problem();
         let mut turn = turn!(self, now, effects);
-        let problem =
-            problem.or_else(|| self.shard.back_pressure.refusal(&routed.stored_key, &turn));
+        let problem = problem.or_else(|| {
+            self.shard.back_pressure.refusal(&routed.stored_key, &self.shard.due, &turn)
+        });
         if let Some(failure) = problem {
             return turn.refuse(origin, failure);
         }

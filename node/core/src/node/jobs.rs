@@ -184,11 +184,13 @@ impl NodeCore {
     ) {
         let mut turn = turn!(self, now, effects);
         match message {
-            PeerMessage::AskFlag(it) => {
-                let lag_ms = self.shard.due.lag_ms(it.table);
-                let pressure = &mut self.shard.back_pressure;
-                states::replica::on_question(from, request, *it, lag_ms, pressure, &mut turn)
-            }
+            PeerMessage::AskFlag(it) => states::replica::on_question(
+                from,
+                request,
+                *it,
+                &mut self.shard.back_pressure,
+                &mut turn,
+            ),
             PeerMessage::FlagAnswer(it) => {
                 self.shard.state_tasks.on_flag(from, request, *it, &mut turn)
             }

@@ -121,6 +121,11 @@ impl NodeCore {
         self.shard.operations.len() + self.shard.transactions.len() + waiting
     }
 
+    /// The part of [`NodeCore::operation_count`] that takes the room of clients. Feeds and indexes have room of their own.
+    pub fn foreground_count(&self) -> usize {
+        self.operation_count() - self.shard.operations.job_count()
+    }
+
     /// Number of operations among these that this node has begun by itself, to rebuild keys.
     pub fn rebuild_count(&self) -> usize {
         self.shard.pending.rebuilds.running

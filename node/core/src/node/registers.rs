@@ -16,11 +16,9 @@ use super::{NodeCore, turn};
 use crate::admission::{self, KeyMessage, RoutedWrite};
 use crate::coordinator::forward::ForwardOperation;
 use crate::coordinator::register::{
-    PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest,
-    RegisterTask, Upkeep,
+    PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
-use crate::feed::back_pressure::age_ms;
 use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
@@ -95,10 +93,11 @@ impl NodeCore {
             Ok(request) => {
                 let RoutedWrite { routing, stored_key, .. } = routed;
                 let pressure = &mut self.shard.back_pressure;
-                if let RegisterTask::Upkeep(Upkeep::Trim(last)) = request.task {
-                    pressure.on_published(&stored_key, age_ms(last.ballot.time, &turn), 1, &turn);
-                } else if request.is_new_write()
-                    && let Some(failure) = pressure.refusal(&stored_key, &turn)
+                if matches!(&request.task, RegisterTask::Prepare(it) if it.step.may_change()) {
+                    pressure.charge(&stored_key, &self.shard.due, &turn);
+                } else if request.task.may_change()
+                    && !request.may_be_done
+                    && let Some(failure) = pressure.refusal(&stored_key, &self.shard.due, &turn)
                 {
                     return turn.refuse(origin, failure);
                 }
@@ -159,7 +158,7 @@ impl NodeCore {
     ) {
         // The scan and its span are operations too. With a limit of two, no such read would ever begin.
         let (origin, is_full) =
-            (Origin::Scan { request }, self.is_full() && self.operation_count() > 2);
+            (Origin::Scan { request }, self.is_full() && self.foreground_count() > 2);
         let id = self.shard.operations.new_id();
         let mut turn = turn!(self, now, effects);
         match if is_full {
@@ -464,6 +463,7 @@ impl NodeCore {
             dots: &mut self.shard.dots,
             hints: &mut self.shard.hints,
             hedge_delays: &mut self.shard.hedge_delays,
+            back_pressure: &mut self.shard.back_pressure,
             register_keys: &mut self.shard.register_keys,
         };
         let (round, progress) = RegisterOperation::begin(parts, &mut turn, &mut lent);

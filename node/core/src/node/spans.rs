@@ -48,7 +48,7 @@ impl NodeCore {
     ) {
         let origin = Origin::Scan { request };
         // The span itself is an operation too. With a limit of one, no export would ever succeed.
-        if self.is_full() && self.operation_count() > 1 {
+        if self.is_full() && self.foreground_count() > 1 {
             return turn!(self, now, effects).refuse(origin, overloaded());
         }
         match index {

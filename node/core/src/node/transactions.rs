@@ -27,6 +27,13 @@ impl NodeCore {
         let problem = self.coordination_problem().filter(|_| !transact.is_read_only());
         let version_refusal = self.extension_refusal("transactions", "transaction");
         let mut turn = turn!(self, now, effects);
+        let mut written =
+            transact.steps.iter().filter(|it| it.work.writes() && !transact.is_repeated);
+        let problem = problem.or_else(|| {
+            written.find_map(|it| {
+                self.shard.back_pressure.refusal_of_call(it.table, &self.shard.due, &turn)
+            })
+        });
         match problem
             .map_or_else(|| admission::admit_call(origin, transact, client, &mut turn), Err)
         {

@@ -72,7 +72,7 @@ pub(crate) struct HedgeDelays {
     near: HedgeDelay,
     /// The delay for reads that need nodes of other datacenters, from the response times of such nodes.
     far: HedgeDelay,
-    /// The delay for promises, from the times until a near majority has given them. Unlike reads, they wait for the syncs of others.
+    /// The delay for promises, from the response times of near replicas. Unlike reads, they wait for the syncs of others.
     pub(crate) promises: HedgeDelay,
 }
 

@@ -15,8 +15,9 @@ use crate::coordinator::scan::ScanOperation;
 use crate::coordinator::span::SpanExport;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
+use crate::feed::back_pressure::BackPressure;
 use crate::index::local::LocalQuery;
-use crate::messages::operation::{OperationId, Progress, Routing};
+use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing};
 use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;
 use crate::time::Instant;
@@ -46,6 +47,20 @@ impl Operation {
             Self::Span(span) => span.next_deadline(),
             Self::Register(round) => round.next_deadline(),
             Self::Forward(forward) => forward.next_deadline(),
+        }
+    }
+
+    /// Whether the operation is the work of a feed or an index. That never changes while it runs.
+    fn is_of_job(&self) -> bool {
+        match self {
+            Self::Register(round) => round.is_of_job(),
+            Self::Forward(forward) => matches!(
+                forward.origin,
+                Origin::Own { job: Job::Publisher | Job::Due | Job::Sweep, .. }
+            ),
+            Self::Write(_) | Self::Read(_) | Self::Scan(_) | Self::Query(_) | Self::Span(_) => {
+                false
+            }
         }
     }
 
@@ -162,6 +177,7 @@ impl Operation {
 pub(crate) struct Lent<'a> {
     pub(crate) dots: &'a mut Dots,
     pub(crate) hints: &'a mut Hints,
+    pub(crate) back_pressure: &'a mut BackPressure,
     pub(crate) register_keys: &'a mut RegisterKeys,
     pub(crate) hedge_delays: &'a mut HedgeDelays,
     pub(crate) floors: &'a RaisedFloors,
@@ -172,6 +188,7 @@ impl<'a> Lent<'a> {
         LentToRound {
             dots: self.dots,
             hints: self.hints,
+            back_pressure: self.back_pressure,
             hedge_delays: self.hedge_delays,
             register_keys: self.register_keys,
         }
@@ -184,17 +201,23 @@ pub(crate) struct Operations {
     running: BTreeMap<OperationId, (Operation, Instant)>,
     deadlines: BTreeSet<(Instant, OperationId)>,
     next: u64,
+    job_count: usize,
 }
 
 impl Operations {
     /// Ids begin at `first`. It must be random, because a peer may still answer a request of the previous process,
     /// and no operation of this process may take that answer for its own.
     pub(crate) fn new(first: u64) -> Self {
-        Self { running: BTreeMap::new(), deadlines: BTreeSet::new(), next: first }
+        Self { running: BTreeMap::new(), deadlines: BTreeSet::new(), next: first, job_count: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.running.len()
+    }
+
+    /// Number of the operations that are the work of feeds and indexes.
+    pub(crate) fn job_count(&self) -> usize {
+        self.job_count
     }
 
     pub(crate) fn new_id(&mut self) -> OperationId {
@@ -215,6 +238,7 @@ impl Operations {
     pub(crate) fn keep(&mut self, id: OperationId, operation: Operation) {
         let deadline = operation.next_deadline();
         self.deadlines.insert((deadline, id));
+        self.job_count += usize::from(operation.is_of_job());
         self.running.insert(id, (operation, deadline));
     }
 
@@ -238,7 +262,10 @@ impl Operations {
                 self.deadlines.insert((after, id));
                 None
             }
-            Progress::Done => self.running.remove(&id).map(|(operation, _)| operation),
+            Progress::Done => {
+                self.job_count -= usize::from(operation.is_of_job());
+                self.running.remove(&id).map(|(operation, _)| operation)
+            }
         }
     }
 

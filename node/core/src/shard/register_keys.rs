@@ -10,6 +10,7 @@ use super::intent_waits::IntentWaits;
 use super::reserved_keys::{Reserved, ReservedKeys, Term};
 use super::states_in_transit::StatesInTransit;
 use super::two_step_keys::TwoStepKeys;
+use crate::feed::back_pressure::BackPressure;
 use crate::repair::hints::Hints;
 
 /// The results of earlier rounds that decide how the next round of a key begins.
@@ -45,6 +46,7 @@ impl RegisterKeys {
 pub(crate) struct LentToRound<'a> {
     pub(crate) dots: &'a mut Dots,
     pub(crate) hints: &'a mut Hints,
+    pub(crate) back_pressure: &'a mut BackPressure,
     pub(crate) hedge_delays: &'a mut HedgeDelays,
     pub(crate) register_keys: &'a mut RegisterKeys,
 }

@@ -16,6 +16,7 @@ use crate::cluster::wall_clocks::WallClocks;
 use crate::cluster::{ClientRequestId, Cluster};
 use crate::config::CoreConfig;
 use crate::event::{Effect, Effects, StorageRequest};
+use crate::feed::back_pressure::BackPressure;
 use crate::messages::handshake::{Genesis, PEER_VERSION};
 use crate::messages::peer::PeerMessage;
 use crate::observer::Observer;
@@ -60,6 +61,7 @@ pub(crate) struct BenchState {
     pub(crate) transfers: Transfers,
     pub(crate) dots: Dots,
     pub(crate) hints: Hints,
+    pub(crate) back_pressure: BackPressure,
     pub(crate) hedge_delays: HedgeDelays,
     pub(crate) register_keys: RegisterKeys,
     pub(crate) floors: RaisedFloors,
@@ -69,8 +71,8 @@ pub(crate) struct BenchState {
 
 impl BenchState {
     pub(crate) fn for_round(&mut self) -> LentToRound<'_> {
-        let Self { dots, hints, hedge_delays, register_keys, .. } = self;
-        LentToRound { dots, hints, hedge_delays, register_keys }
+        let Self { dots, hints, hedge_delays, back_pressure, register_keys, .. } = self;
+        LentToRound { dots, hints, hedge_delays, back_pressure, register_keys }
     }
 }
 
@@ -138,6 +140,7 @@ impl Bench {
             dots: Dots::new(Random::new(2)),
             hints: Hints::new(CountedHints::default(), 3),
             hedge_delays: HedgeDelays::new(&cluster.config),
+            back_pressure: BackPressure::default(),
             register_keys: RegisterKeys::default(),
             floors: RaisedFloors::default(),
             pacing: Pacing::new(&cluster.config),

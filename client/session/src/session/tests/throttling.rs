@@ -86,3 +86,17 @@ fn a_refusal_says_nothing_about_an_earlier_attempt() {
     let outcome = ended(world.answer(&again, refusal(Exceeded::Bytes)), id);
     assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
 }
+
+#[test]
+fn lag_holds_back_only_the_writes_that_may_wait() {
+    let mut world = World::connected(1);
+    world.session.configuration.in_flight_max = 100;
+    let message = quoit_protocol::quota::lag_message(&record(1, 1).tables[0]);
+    let asked = sent(world.submit(put(false)).1);
+    assert_eq!(world.answer(&asked, Failure { message, ..refusal(Exceeded::Rate) }), []);
+    assert_eq!(world.submit(put(false)).1, []);
+    let get = Get { head: Head::of(TABLE), key: key(), at_least: Default::default() };
+    sent(world.submit(Request::new(get)).1);
+    world.retry.throttling = Throttling::Fail;
+    sent(world.submit(put(false)).1);
+}

@@ -82,6 +82,7 @@ impl RegisterOperation {
         }
         self.count_doubts(turn);
         if self.is_tracked {
+            self.note_trimmed(latest, lent.back_pressure, turn);
             let value = next.as_ref().and_then(|next| next.value.as_ref());
             self.note_events(next.as_ref().map(|next| &next.set).or(latest), value);
         }

@@ -93,6 +93,7 @@ impl RegisterOperation {
         self.first_promised = None;
         self.abridged = AbridgedAnswers::default();
         self.hedge_at = None;
+        self.asked_at.clear();
         self.recollections.clear();
         self.values.clear();
         self.events.clear();

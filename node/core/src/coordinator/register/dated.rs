@@ -5,13 +5,11 @@
 //! refusal, the next attempt takes both steps.
 
 use quoit_storage::version::{Actor, Dot};
+use siphasher::sip::SipHasher13;
 
 use super::{Condition, RegisterOperation, RegisterTask};
 use crate::shard::register_keys::RegisterKeys;
 use crate::turn::Turn;
-
-/// The actor of these ballots. With that of a node, they could pass the node's reservations.
-const ACTOR: Actor = Actor(u64::from_be_bytes(*b"anentry."));
 
 impl RegisterOperation {
     /// Replaces the ballot of this attempt by the date of its only request, if that is allowed. Returns whether it does.
@@ -31,7 +29,9 @@ impl RegisterOperation {
         if !is_open || self.attempt > 1 || self.takes_two_steps(turn, register_keys) {
             return false;
         }
-        self.ballot = Dot { time: date, actor: ACTOR };
+        // Each entry is an actor, so that the dot names one write. That of a node could also pass the node's reservations.
+        let actor = Actor(SipHasher13::new().hash(self.stored_key.bytes()));
+        self.ballot = Dot { time: date, actor };
         self.requests[0].dot = self.ballot;
         true
     }

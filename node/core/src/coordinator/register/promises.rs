@@ -43,7 +43,8 @@ impl RegisterOperation {
             spared.clear();
         } else if spared.is_empty() && !self.tally.is_joint() {
             let spared = self.beyond_majority(turn);
-            self.ask_all_but(&spared, true, turn);
+            // If this node's disk hangs, only a hedge can bring a whole state.
+            self.ask_all_but(&spared, !spared.is_empty(), turn);
             self.hedge_at =
                 self.has_spared().then(|| lent.hedge_delays.promises.hedge_at(turn.instant()));
             return self.conclude(turn, lent);
@@ -85,6 +86,7 @@ impl RegisterOperation {
             } else {
                 Detail::Set
             };
+            self.asked_at.push((node, turn.instant()));
             let promise = PeerPromise {
                 head: self.head(turn),
                 epoch: self.epoch,
@@ -232,9 +234,6 @@ impl RegisterOperation {
         lent: &mut LentToRound<'_>,
     ) -> Progress {
         self.hedge_at = None;
-        if !turn.cluster.needs_far_nodes(&self.tally) {
-            lent.hedge_delays.promises.on_answer(self.attempt_began, turn.instant());
-        }
         let states = self.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
         // Each state is judged under the floor of its replica. Otherwise an old state would win against a replica that
         // has garbage-collected the key's deletion.

@@ -4,6 +4,7 @@ use quoit_storage::version::{Actor, OutOfLineValue, SiblingSet};
 
 use super::compute::{Outcome, Verdict};
 use super::{RegisterOperation, RegisterRequest, RegisterTask, Upkeep};
+use crate::feed::back_pressure::BackPressure;
 use crate::feed::outbox::{events_of, first_events};
 use crate::messages::lane::LaneId;
 use crate::messages::tasks::{LaneEvent, Offer, TaskDone};
@@ -29,6 +30,24 @@ impl RegisterOperation {
         });
         self.events = version
             .map_or_else(Vec::new, |it| events_of(&self.key, it, value.map(|value| &value.bytes)));
+    }
+
+    /// Notes the events that this round trims from the latest state.
+    pub(super) fn note_trimmed(
+        &self,
+        latest: Option<&SiblingSet>,
+        pressure: &mut BackPressure,
+        turn: &Turn<'_>,
+    ) {
+        let trims = self.requests.iter().filter_map(|waiting| match waiting.request.task {
+            RegisterTask::Upkeep(Upkeep::Trim(last)) => Some(last),
+            _ => None,
+        });
+        let extension = latest.and_then(|it| it.versions().last()?.extension.as_ref());
+        let Some((last, extension)) = trims.max().zip(extension) else { return };
+        for event in extension.outbox.iter().take_while(|it| it.id <= last) {
+            pressure.on_published(&self.stored_key, event.time, 1, turn);
+        }
     }
 
     /// The answer to a request of a background job.

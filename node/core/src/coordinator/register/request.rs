@@ -48,15 +48,6 @@ impl RegisterRequest {
         }
     }
 
-    /// Whether the request may change its key, also in a transaction, and no earlier one can have done so.
-    pub(crate) fn is_new_write(&self) -> bool {
-        let task = match &self.task {
-            RegisterTask::Prepare(prepare) => &prepare.step,
-            task => task,
-        };
-        task.may_change() && !self.may_be_done
-    }
-
     /// Whether no client depends on the request. The steps of a transaction are tasks, but clients wait for them.
     pub(super) fn is_background(&self) -> bool {
         let is_step = matches!(self.task, RegisterTask::Prepare(_) | RegisterTask::Release { .. });
@@ -177,7 +168,7 @@ pub(crate) struct NewValue {
 
 impl RegisterTask {
     /// Whether the request can change what clients read.
-    pub(super) fn may_change(&self) -> bool {
+    pub(crate) fn may_change(&self) -> bool {
         match self {
             Self::Write(_) | Self::Edit(_) => true,
             Self::Change { action, .. } => *action != Action::Keep,

@@ -33,6 +33,8 @@ use crate::turn::own_requests::OwnMessage;
 
 /// Maximum number of keys that are read at once. Each may return an event with two large values.
 const READS_MAX: usize = 16;
+/// How long keys are read for one batch, in milliseconds. Between datacenters, a full one would make its lane seem stopped.
+const COLLECT_MS: u64 = 2_000;
 /// How long a finished batch stays in the lane's state, in milliseconds. If no other follows, an empty one ends its due time.
 const LINGER_MS: u64 = 200;
 /// How long a publisher without work remembers its lane, in milliseconds. Meanwhile a new event needs no takeover.
@@ -58,6 +60,8 @@ pub(super) struct Publisher {
     parked: Parked,
     /// When the outboxes of the parked keys are read next.
     look_at: Instant,
+    /// When no further key is read for the next batch.
+    collect_until: Instant,
     /// Number of unanswered tasks.
     open: usize,
     wake_at: Option<Instant>,
@@ -128,6 +132,7 @@ impl Publisher {
             backlog,
             parked: Parked::default(),
             look_at: now,
+            collect_until: now,
             open: 0,
             wake_at: None,
             began: now,
@@ -216,7 +221,9 @@ impl Publisher {
                     self.backlog.on_read(key, done);
                 }
                 // The first reads of a step begin in any case, so offered events cannot starve the other keys.
-                if self.backlog.event_bytes() >= BATCH_BYTES_MAX {
+                if self.backlog.event_bytes() >= BATCH_BYTES_MAX
+                    || self.collect_until <= around.turn.instant()
+                {
                     self.step = Step::Collecting(0);
                 }
                 self.collect(around);
@@ -348,6 +355,7 @@ impl Publisher {
             self.look_at = around.turn.instant().plus_ms(PARKED_MS);
             self.parked.0.keys().for_each(|key| self.backlog.on_offer(key.clone(), Vec::new()));
         }
+        self.collect_until = around.turn.instant().plus_ms(COLLECT_MS);
         // Keys that are reported from now on wait for the next batch, so a stream of reports cannot delay this one.
         (self.step, self.wake_at) = (Step::Collecting(self.backlog.sort_out()), None);
         self.collect(around);

@@ -9,20 +9,19 @@ use quoit_storage::stored::Flag;
 
 use super::send;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
-use crate::feed::back_pressure::{BackPressure, age_ms};
+use crate::feed::back_pressure::BackPressure;
 use crate::messages::flags::{AskFlag, FlagAction, FlagAnswer, Published, ReplicaFlag, WireFlag};
 use crate::turn::Turn;
 
-/// A node asks about the flag of a key. `lag_ms` is the lag of its table at this node.
+/// A node asks about the flag of a key.
 pub(crate) fn on_question(
     from: NodeId,
     request: u64,
     question: AskFlag,
-    lag_ms: u64,
     pressure: &mut BackPressure,
     turn: &mut Turn<'_>,
 ) {
-    let admitted = admit(question, lag_ms, pressure, turn).filter(|_| !turn.is_storage_full());
+    let admitted = admit(question, pressure, turn).filter(|_| !turn.is_storage_full());
     match admitted
         .and_then(|(storage, is_active)| Some((turn.verify_disk(storage).ok()?, is_active)))
     {
@@ -36,7 +35,6 @@ pub(crate) fn on_question(
 /// The request to the storage worker, and whether the table's feed is active.
 fn admit(
     question: AskFlag,
-    lag_ms: u64,
     pressure: &mut BackPressure,
     turn: &Turn<'_>,
 ) -> Option<(StorageRequest, bool)> {
@@ -55,9 +53,12 @@ fn admit(
         FlagAction::Read => return Some((StorageRequest::ReadFlag(key, placement), is_active)),
         FlagAction::Clear(Published { dots, at }) => {
             let set = codec::decode(&dots).ok()?;
-            // An event about an expiry is younger than its write, so the lag has to confirm the age.
-            let age_ms = age_ms(set.vector().greatest(), turn).min(lag_ms);
-            pressure.on_published(&key, age_ms, table.options.replication.into(), turn);
+            pressure.on_published(
+                &key,
+                set.vector().greatest().wall(),
+                table.options.replication,
+                turn,
+            );
             FlagChange::Published(set, at)
         }
         FlagAction::AwaitExpiry => FlagChange::Expiring(HybridTime::at(feed.began)),

@@ -9,8 +9,8 @@ use crate::feeds::{Tracked, feed};
 use crate::world::{Put, World, named, node, put};
 
 impl Tracked {
-    fn far_apart(policy: ConflictPolicy, tracking: Vec<TrackingChange>) -> Self {
-        let mut it = Self::in_world(World::new(1, 3), policy, tracking);
+    fn far_apart(world: World, policy: ConflictPolicy, tracking: Vec<TrackingChange>) -> Self {
+        let mut it = Self::in_world(world, policy, tracking);
         it.world.move_away(node(2), 125_000);
         it.world.machine_mut(node(3)).layout.datacenter = 2;
         it
@@ -48,7 +48,7 @@ impl Tracked {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn lag_causes_no_rounds_and_one_lane_uses_its_node() {
-    let mut it = Tracked::far_apart(ConflictPolicy::Register, vec![feed(1)]);
+    let mut it = Tracked::far_apart(World::new(1, 3), ConflictPolicy::Register, vec![feed(1)]);
     assert_eq!(it.offer_puts(2_000, 2), 4_000);
     let seconds = it.seconds_until_published(4_000);
     // With 64 tasks at a time, the trims would take 40 s.
@@ -65,13 +65,19 @@ fn writers_are_slowed_so_that_the_lag_is_bounded() {
         (ConflictPolicy::Register, tracking(by_user()), 600),
         (ConflictPolicy::Latest, vec![feed(1)], 100),
     ] {
-        let mut it = Tracked::far_apart(policy, tracking);
+        let mut it = Tracked::far_apart(World::new(1, 3), policy, tracking);
         let done = it.offer_puts(rate, 40);
         let seconds = it.seconds_until_published(done);
-        eprintln!("XX {policy:?}: {done} puts, {seconds} s");
         assert!(
             (8 * rate..30 * rate).contains(&(done as usize)) && seconds < 20,
             "{policy:?}: {done} puts, {seconds} s"
         );
     }
+}
+
+#[test]
+fn the_tasks_of_a_lane_leave_the_room_of_clients_free() {
+    let world = World::with(2, 3, |config| config.operations_max = 64);
+    let mut it = Tracked::far_apart(world, ConflictPolicy::Register, tracking(by_user()));
+    assert_eq!(it.offer_puts(80, 4), 320);
 }

@@ -121,7 +121,8 @@ fn value_of(pair: &Version) -> Option<&[u8]> {
 #[ignore = "slow: .ci/run scenarios"]
 fn parts_that_are_made_at_different_moments_split_no_transfer() {
     let mut applied = 0;
-    for seed in 0..6 {
+    // Releases are quick, so few seeds freeze a store between a commit and its release.
+    for seed in 0..40 {
         let mut it = Snapshot::with_transactions(seed, 5);
         let (mut open, mut sent) = (Vec::new(), 0);
         while it.stored.len() < 5 || !open.is_empty() {

@@ -69,6 +69,11 @@ fn a_delayed_write_does_not_bring_a_garbage_collected_entry_back() {
 
 #[test]
 fn a_date_counts_although_it_is_ahead_of_the_clock_of_the_coordinator() {
+    write_under_early_dates(PutCondition::Before);
+    write_under_early_dates(PutCondition::OnlyAt);
+}
+
+fn write_under_early_dates(condition: fn(HybridTime) -> PutCondition) {
     let mut it = Tracked::new(6, tracking(by_user()));
     let now = it.world.put(node(1), it.table, put("other", "v")).expect("all nodes run").time;
     let (index, entry) = (it.index_id(), it.entry_key("k", &order("ann", 1)));
@@ -76,7 +81,7 @@ fn a_date_counts_although_it_is_ahead_of_the_clock_of_the_coordinator() {
     let dates: [HybridTime; 2] = [now.plus_ms(900), now.plus_ms(800)];
     for (date, value) in dates.into_iter().zip([None, Some(stale)]) {
         let head = it.world.head(node(2), index, &entry.partition);
-        let task = KeyTask::Put { value, expires: None, condition: PutCondition::Before(date) };
+        let task = KeyTask::Put { value, expires: None, condition: condition(date) };
         it.deliver(node(2), Box::new(PeerTask { head, key: entry.clone(), task }));
     }
     assert_eq!(it.found(node(1), "ann"), [""; 0]);
