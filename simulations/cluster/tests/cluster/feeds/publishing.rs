@@ -233,7 +233,11 @@ fn a_publisher_without_a_majority_pauses_between_its_attempts() {
 
 #[test]
 fn trims_stay_with_a_coordinator_that_is_merely_slow() {
-    let mut it = Tracked::new(12, vec![feed(1)]);
+    (12..18).for_each(trim_over_slow_links);
+}
+
+fn trim_over_slow_links(seed: u64) {
+    let mut it = Tracked::new(seed, vec![feed(1)]);
     let (_, coordinator) = it.publisher_and_other();
     let mut names = (0..).map(named);
     let name =

@@ -25,6 +25,8 @@ fn missed_by_one(configure: fn(&mut CoreConfig)) -> (Bank, ScriptedTry, [NodeId;
     let mut it = bank.begin_try(first);
     bank.world.isolate(third);
     bank.prepare(&mut it, bank.put("a", "new"));
+    // Until the brief reservation has ended, it would protect the intent too.
+    bank.world.run_ms(1_100);
     (bank, it, nodes)
 }
 
