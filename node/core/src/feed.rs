@@ -9,11 +9,9 @@
 //! | [`publisher`] | publishes lanes |
 //! | [`watch`] | serves the readers of lanes |
 //! | [`due`] | reports the keys whose work is overdue, and measures the lag |
-//! | [`back_pressure`] | slows the writers of lanes that are far behind |
 //! | [`sweep`] | takes feeds and indexes through their phases |
 //! | [`states`] | makes the events of `latest` and `siblings` tables |
 
-pub(crate) mod back_pressure;
 pub(crate) mod due;
 pub mod outbox;
 pub(crate) mod publisher;

@@ -7,13 +7,15 @@
 //! | [`Dots`] | writes, rounds and transactions, which draw dots; handoff and moves, which replace actors |
 //! | [`Hints`] | writes, rounds and handoff; read-only to settled time and moves |
 //! | [`RegisterKeys`] | rounds |
-//! | [`HedgeDelays`] | reads |
+//! | [`HedgeDelays`] | reads and rounds |
+//! | [`BackPressure`] | rounds, and the questions about flags |
 //! | [`RaisedFloors`] | settled time; read-only to reads and moves |
 //! | [`Pacing`] | anti-entropy, handoff and moves; read-only to garbage collection, the scrub, the cleanup and sweeps |
 //! | [`LeftoverVnodes`] | moves; read-only to settled time, the scrub, the cleanup and sweeps |
 //! | [`Pending`], the hybrid clock | the [`Outbox`](crate::turn::outbox::Outbox) of each turn |
 
 pub(crate) mod actors;
+pub(crate) mod back_pressure;
 pub(crate) mod briefly_reserved_keys;
 pub(crate) mod dots;
 pub(crate) mod fences;
@@ -37,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{ClusterRecord, HybridClock, HybridTime, NodeId, Placement, VnodeIndex};
 
+use self::back_pressure::BackPressure;
 use self::dots::Dots;
 use self::hedge_delay::HedgeDelays;
 use self::key_queues::KeyQueues;
@@ -48,7 +51,6 @@ use self::raised_floors::RaisedFloors;
 use self::register_keys::RegisterKeys;
 use crate::config::CoreConfig;
 use crate::coordinator::unacknowledged::UnacknowledgedWrites;
-use crate::feed::back_pressure::BackPressure;
 use crate::feed::due::DueJob;
 use crate::feed::publisher::Publishers;
 use crate::feed::states::StateTasks;

@@ -15,11 +15,11 @@ use crate::coordinator::scan::ScanOperation;
 use crate::coordinator::span::SpanExport;
 use crate::coordinator::write::WriteOperation;
 use crate::event::Fence;
-use crate::feed::back_pressure::BackPressure;
 use crate::index::local::LocalQuery;
 use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing};
 use crate::repair::hints::Hints;
 use crate::replica::ReplicaAnswer;
+use crate::shard::back_pressure::BackPressure;
 use crate::time::Instant;
 use crate::turn::Turn;
 

@@ -10,8 +10,8 @@ use super::intent_waits::IntentWaits;
 use super::reserved_keys::{Reserved, ReservedKeys, Term};
 use super::states_in_transit::StatesInTransit;
 use super::two_step_keys::TwoStepKeys;
-use crate::feed::back_pressure::BackPressure;
 use crate::repair::hints::Hints;
+use crate::shard::back_pressure::BackPressure;
 
 /// The results of earlier rounds that decide how the next round of a key begins.
 #[derive(Default)]

@@ -4,11 +4,11 @@ use quoit_storage::version::{Actor, OutOfLineValue, SiblingSet};
 
 use super::compute::{Outcome, Verdict};
 use super::{RegisterOperation, RegisterRequest, RegisterTask, Upkeep};
-use crate::feed::back_pressure::BackPressure;
 use crate::feed::outbox::{events_of, first_events};
 use crate::messages::lane::LaneId;
 use crate::messages::tasks::{LaneEvent, Offer, TaskDone};
 use crate::messages::transactions::Finding;
+use crate::shard::back_pressure::BackPressure;
 use crate::turn::Turn;
 
 /// Maximum size of the events that a publisher gets without having asked for them. It has to read larger ones, and does that

@@ -9,8 +9,8 @@ use quoit_storage::stored::Flag;
 
 use super::send;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
-use crate::feed::back_pressure::BackPressure;
 use crate::messages::flags::{AskFlag, FlagAction, FlagAnswer, Published, ReplicaFlag, WireFlag};
+use crate::shard::back_pressure::BackPressure;
 use crate::turn::Turn;
 
 /// A node asks about the flag of a key.
@@ -53,12 +53,7 @@ fn admit(
         FlagAction::Read => return Some((StorageRequest::ReadFlag(key, placement), is_active)),
         FlagAction::Clear(Published { dots, at }) => {
             let set = codec::decode(&dots).ok()?;
-            pressure.on_published(
-                &key,
-                set.vector().greatest().wall(),
-                table.options.replication,
-                turn,
-            );
+            pressure.on_published(&key, set.vector().greatest().wall(), table.replicas_max(), turn);
             FlagChange::Published(set, at)
         }
         FlagAction::AwaitExpiry => FlagChange::Expiring(HybridTime::at(feed.began)),

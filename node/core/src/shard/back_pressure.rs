@@ -12,7 +12,7 @@ use quoit_ring::tracking::Lane;
 use quoit_ring::{TableId, WallTime};
 use quoit_storage::layout::StoredKey;
 
-use super::due::DueJob;
+use crate::feed::due::DueJob;
 use crate::messages::lane::LaneId;
 use crate::messages::operation::not_done;
 use crate::time::Instant;
