@@ -15,6 +15,9 @@ use crate::store::{KeyVersion, Store, StoreError};
 /// Maximum latency that the histograms distinguish, in microseconds: a minute.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
+/// YCSB's exponent of Zipf's law.
+const ZIPF_EXPONENT: f64 = 0.99;
+
 /// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mix {
@@ -27,10 +30,19 @@ pub(crate) enum Mix {
     CompareAndSet,
     /// Transactions of two such writes.
     Transactions,
+    /// YCSB's mix A: 50 % reads. In these three mixes, the popularity of the keys follows Zipf's law.
+    #[value(skip)]
+    A,
+    /// 95 % reads.
+    #[value(skip)]
+    B,
+    /// Reads only.
+    #[value(skip)]
+    C,
 }
 
 impl Mix {
-    /// All mixes, in the order of measurements and reports.
+    /// The mixes of `--mix`, in the order of measurements and reports.
     pub(crate) const ALL: [Self; 4] =
         [Self::Half, Self::Reads, Self::CompareAndSet, Self::Transactions];
 
@@ -47,6 +59,9 @@ impl fmt::Display for Mix {
             Self::Reads => "reads only",
             Self::CompareAndSet => "compare-and-set",
             Self::Transactions => "transactions of two keys",
+            Self::A => "A",
+            Self::B => "B",
+            Self::C => "C",
         })
     }
 }
@@ -159,9 +174,10 @@ impl Load {
     /// Returns the slots that put a filled store under this load.
     pub(crate) async fn slots(&self, store: &Store, mix: Mix) -> Result<Slots, StoreError> {
         let versions = match mix {
-            Mix::Half | Mix::Reads => vec![Vec::new(); self.in_flight],
+            Mix::Half | Mix::Reads | Mix::A | Mix::B | Mix::C => vec![Vec::new(); self.in_flight],
             Mix::CompareAndSet | Mix::Transactions => self.versions(store).await?,
         };
+        let popularity = matches!(mix, Mix::A | Mix::B | Mix::C).then(|| zipf_sums(self.keys));
         let slots = versions.into_iter().enumerate().map(|(number, versions)| Slot {
             load: *self,
             mix,
@@ -169,6 +185,7 @@ impl Load {
             number,
             random: Random(1_000 + number as u64),
             versions,
+            popularity: popularity.clone(),
         });
         Ok(Slots(slots.collect()))
     }
@@ -195,10 +212,44 @@ impl Load {
     }
 }
 
+/// An operation of a run at a fixed rate.
+pub(crate) struct Sample {
+    /// When the operation was to begin, since the beginning of the run.
+    pub(crate) due: Duration,
+    pub(crate) latency: Duration,
+    pub(crate) is_done: bool,
+}
+
 /// All slots of a store. Each run continues the sequence of operations of the run before.
 pub(crate) struct Slots(Vec<Slot>);
 
 impl Slots {
+    /// Begins operations at a fixed rate. The latency of an operation includes its wait for a free slot.
+    pub(crate) async fn run_at_rate(self, rate: u32, length: Duration) -> Vec<Sample> {
+        let started = Instant::now();
+        let count = Rc::new(Cell::new(0));
+        let run = async move |mut slot: Slot, count: Rc<Cell<u64>>| {
+            let mut samples = Vec::new();
+            loop {
+                let due = Duration::from_secs(count.replace(count.get() + 1)) / rate;
+                if due >= length {
+                    return samples;
+                }
+                let waited = started.elapsed().saturating_sub(due);
+                tokio::time::sleep_until((started + due).into()).await;
+                let operation = slot.draw();
+                let begun = Instant::now();
+                let is_done = slot.perform(operation).await.is_ok();
+                samples.push(Sample { due, latency: waited + begun.elapsed(), is_done });
+            }
+        };
+        let tasks = self.0.into_iter().map(|slot| {
+            let count = Rc::clone(&count);
+            async move { run(slot, count).await }
+        });
+        concurrently(tasks).await.into_iter().flatten().collect()
+    }
+
     /// Runs the load during the warm-up, then measures.
     pub(crate) async fn run(&mut self, warm_up: Duration, measured: Duration) -> Figures {
         let schedule = Schedule::new(Instant::now(), warm_up, measured);
@@ -241,6 +292,8 @@ struct Slot {
     random: Random,
     /// The versions of the slot's own keys, in the order of [`Load::own_keys`]. Only for conditional writes.
     versions: Vec<KeyVersion>,
+    /// See [`zipf_sums`]; `None` if all keys are used equally often.
+    popularity: Option<Rc<[f64]>>,
 }
 
 /// An operation with its key and its value, which are created before the time of the operation begins.
@@ -283,8 +336,16 @@ impl Slot {
                 places,
             };
         }
-        let key = key(number % self.load.keys);
-        if self.mix == Mix::Reads || self.random.next().is_multiple_of(2) {
+        let key = key(self.popularity.as_ref().map_or(number % self.load.keys, |sums| {
+            let point = sums[sums.len() - 1] * (number as f64 / u64::MAX as f64);
+            sums.partition_point(|sum| *sum < point) as u64
+        }));
+        let read_percent = match self.mix {
+            Mix::Reads | Mix::C => 100,
+            Mix::B => 95,
+            _ => 50,
+        };
+        if self.random.next() % 100 < read_percent {
             return Operation::Get { key };
         }
         Operation::Put { key, value: self.random.bytes(self.load.value_bytes) }
@@ -321,6 +382,16 @@ impl Slot {
             }
         }
     }
+}
+
+/// For each key: the sum of its weight and of those before.
+fn zipf_sums(keys: u64) -> Rc<[f64]> {
+    let mut sum = 0.0;
+    let add = |rank| {
+        sum += (rank as f64).powf(-ZIPF_EXPONENT);
+        sum
+    };
+    (1..=keys).map(add).collect()
 }
 
 fn key(number: u64) -> String {

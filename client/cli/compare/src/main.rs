@@ -1,4 +1,4 @@
-//! Measures Quoit, etcd, Garage and Redis on the same machine. Each store is started, loaded, measured and
+//! Measures Quoit, Cassandra, etcd, Garage and Redis on the same machine. Each store is started, loaded, measured and
 //! stopped, one after the other, with the same closed loop of the same operations on the same keys. The README of this
 //! package has the commands and the method, and `node/docs/performance.md` has figures.
 //!
@@ -6,6 +6,7 @@
 //! because Garage with `metadata_fsync` writes fewer pages for an operation in its first minutes than later. The
 //! default measured time is twice as long, so that the warm-up is checked against one of three times its length.
 
+mod cassandra;
 mod garage;
 mod load;
 mod minutes;
@@ -15,6 +16,8 @@ mod servers;
 mod setup;
 mod store;
 mod turns;
+mod usage;
+mod ycsb;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -29,7 +32,7 @@ use report::{Row, render, render_json};
 use round::{Round, RoundError};
 use setup::Setup;
 
-/// Measure Quoit beside etcd, Garage and Redis, and print tables in Markdown.
+/// Measure Quoit beside Cassandra, etcd, Garage and Redis, and print tables in Markdown.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The quoit program, a release build.
@@ -66,6 +69,9 @@ struct Arguments {
     /// Print the figures of each round as a line of JSON, instead of tables.
     #[arg(long)]
     json: bool,
+    /// Instead, measure YCSB's mixes A, B and C in one cluster: as fast as possible, and at this rate a second. Then kill a node. Prints JSON.
+    #[arg(long, value_name = "RATE", conflicts_with = "mix", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    ycsb: Option<u32>,
 }
 
 /// Why a comparison failed. All processes that were started have been stopped.
@@ -97,7 +103,7 @@ enum CompareError {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     match compare(&arguments) {
-        Ok(rows) if arguments.json => {
+        Ok(rows) if arguments.json || arguments.ycsb.is_some() => {
             print!("{}", render_json(&rows));
             ExitCode::SUCCESS
         }
@@ -189,6 +195,10 @@ async fn measure(row: &mut Row, arguments: &Arguments) -> Result<(), CompareErro
         measured: arguments.measured(),
         checks_warm_up: !arguments.no_warm_up_check,
     };
+    if let Some(rate) = arguments.ycsb {
+        let measured = ycsb::run(setup, load, rate, &arguments.quoit).await;
+        return measured.map_err(|source| CompareError::Round { setup, source });
+    }
     for (mix, rounds) in &mut row.mixes {
         let round = Round::run(setup, *mix, load, &arguments.quoit).await;
         rounds.push(round.map_err(|source| CompareError::Round { setup, source })?);

@@ -26,10 +26,8 @@ pub(crate) struct Row {
 impl Row {
     /// A store without results. `only`: the mixes to measure, all if there are none.
     pub(crate) fn new(setup: Setup, only: &[Mix]) -> Self {
-        let is_supported = |mix: &Mix| {
-            (only.is_empty() || only.contains(mix))
-                && (!mix.is_conditional() || setup.has_compare_and_set())
-        };
+        let is_supported =
+            |mix: &Mix| (only.is_empty() || only.contains(mix)) && setup.supports(*mix);
         let mixes = Mix::ALL.into_iter().filter(is_supported).map(|mix| (mix, Vec::new()));
         Self { setup, mixes: mixes.collect() }
     }

@@ -63,21 +63,26 @@ impl Round {
 }
 
 /// A running store in which all keys exist.
-struct Cluster {
-    slots: Slots,
-    store: Store,
-    servers: Servers,
+pub(crate) struct Cluster {
+    pub(crate) slots: Slots,
+    pub(crate) store: Store,
+    pub(crate) servers: Servers,
 }
 
 impl Cluster {
-    async fn start(setup: Setup, mix: Mix, load: Load, quoit: &Path) -> Result<Self, RoundError> {
+    pub(crate) async fn start(
+        setup: Setup,
+        mix: Mix,
+        load: Load,
+        quoit: &Path,
+    ) -> Result<Self, RoundError> {
         let servers = Servers::start(setup, quoit)?;
         let store = Store::connect(setup, &servers).await?;
         load.fill(&store).await?;
         Ok(Self { slots: load.slots(&store, mix).await?, store, servers })
     }
 
-    async fn stop(self) {
+    pub(crate) async fn stop(self) {
         // The slots share the store's connections, which close only when all their users are gone.
         drop(self.slots);
         self.store.close().await;

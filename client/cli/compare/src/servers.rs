@@ -3,15 +3,15 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{TcpListener, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::garage;
 use crate::setup::Setup;
+use crate::{cassandra, garage};
 
 /// How long a process may take to stop before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,6 +19,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a store may take until a command succeeds.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long Cassandra may take until it listens.
+const CASSANDRA_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a command.
 const COMMAND_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of attempts to find free ports.
@@ -48,7 +50,7 @@ pub(crate) enum StartError {
         source: io::Error,
     },
     /// A command to a node did not succeed in time.
-    #[error("`{command}` did not succeed within a minute: {message}")]
+    #[error("`{command}` did not succeed in time: {message}")]
     Command { command: String, message: String },
     /// A process has ended early.
     #[error("one of its processes ended ({status}), and said last: {message}; {advice}")]
@@ -81,6 +83,8 @@ impl Servers {
             }
             Setup::QuoitAlone => servers.start_quoit(quoit, 1)?,
             Setup::Etcd => servers.start_etcd()?,
+            Setup::Cassandra => servers.start_cassandra("batch")?,
+            Setup::CassandraPeriodic => servers.start_cassandra("periodic")?,
             Setup::Garage => servers.start_garage(true)?,
             Setup::GarageNoFsync => servers.start_garage(false)?,
             Setup::RedisAlways => servers.start_redis("always", None)?,
@@ -120,6 +124,33 @@ impl Servers {
             command.args(["--quota-backend-bytes", ETCD_BYTES_MAX]);
             self.spawn("etcd", command, "install Debian's etcd-server")?;
             self.addresses.push(client);
+        }
+        Ok(())
+    }
+
+    /// The nodes have the same ports, on three addresses of loopback.
+    fn start_cassandra(&mut self, sync: &str) -> Result<(), StartError> {
+        let ports = free_ports(2)?;
+        let jars = std::env::var_os("CASSANDRA_LIB").unwrap_or("target/cassandra".into());
+        let began = Instant::now();
+        for node in 1..=3 {
+            let mut command = Command::new("bash");
+            command.args(["-c", include_str!("../cassandra/start.sh"), "start.sh"]).arg(&jars);
+            command.arg(self.directory.path().join(format!("cassandra-{node}")));
+            command.arg(node.to_string()).arg(sync).args(ports.iter().map(u16::to_string));
+            self.spawn("cassandra", command, cassandra::ADVICE)?;
+            let address = format!("127.0.0.{node}:{}", ports[0]);
+            while let Err(error) = TcpStream::connect(&address) {
+                self.find_ended("cassandra", cassandra::ADVICE)?;
+                if began.elapsed() > CASSANDRA_TIMEOUT {
+                    return Err(StartError::Command {
+                        command: "cassandra".to_owned(),
+                        message: error.to_string(),
+                    });
+                }
+                std::thread::sleep(COMMAND_INTERVAL);
+            }
+            self.addresses.push(address);
         }
         Ok(())
     }
@@ -231,6 +262,11 @@ impl Servers {
             }
         }
         Ok(())
+    }
+
+    /// The ids of the processes that were started.
+    pub(crate) fn process_ids(&self) -> Vec<u32> {
+        self.processes.iter().map(Child::id).collect()
     }
 
     /// Stops the processes and waits for them.

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::load::Mix;
+
 /// A store in one of its configurations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, clap::ValueEnum)]
 pub(crate) enum Setup {
@@ -11,6 +13,10 @@ pub(crate) enum Setup {
     QuoitRegister,
     /// Three nodes.
     Etcd,
+    /// Three nodes with commitlog_sync batch, QUORUM.
+    Cassandra,
+    /// Three nodes with commitlog_sync periodic, which is the default, QUORUM.
+    CassandraPeriodic,
     /// Three nodes with metadata_fsync, quorums of 2.
     Garage,
     /// Three nodes without metadata_fsync, which is the default, quorums of 2.
@@ -50,6 +56,8 @@ enum Medium {
     /// Written to the log, which the node syncs every second. Redis does not write to the log while it is being synced,
     /// for up to 2 s, but acknowledges nonetheless.
     UnsyncedLog,
+    /// Added to a buffer of the log, which the node syncs every 10 s.
+    BufferedLog,
 }
 
 impl fmt::Display for Acknowledgement {
@@ -57,6 +65,9 @@ impl fmt::Display for Acknowledgement {
         let Self { medium, copies, nodes } = self;
         match medium {
             Medium::SyncedLog => write!(f, "written to {copies} of {nodes} logs, synced"),
+            Medium::BufferedLog => {
+                write!(f, "in the buffers of {copies} of {nodes} logs, synced within 10 s")
+            }
             Medium::SyncedPages => write!(
                 f,
                 "written to {copies} of {nodes} databases, synced except for the page that makes it valid"
@@ -75,10 +86,12 @@ impl fmt::Display for Acknowledgement {
 impl Setup {
     /// All setups, in the default order of measurements and reports. Those with the same [`Acknowledgement`] are
     /// neighbours.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Quoit,
         Self::QuoitRegister,
         Self::Etcd,
+        Self::Cassandra,
+        Self::CassandraPeriodic,
         Self::Garage,
         Self::GarageNoFsync,
         Self::RedisWait,
@@ -91,7 +104,10 @@ impl Setup {
     /// Returns where a write is when it is acknowledged.
     pub(crate) fn acknowledgement(self) -> Acknowledgement {
         let (medium, copies, nodes) = match self {
-            Self::Quoit | Self::QuoitRegister | Self::Etcd => (Medium::SyncedLog, 2, 3),
+            Self::Quoit | Self::QuoitRegister | Self::Etcd | Self::Cassandra => {
+                (Medium::SyncedLog, 2, 3)
+            }
+            Self::CassandraPeriodic => (Medium::BufferedLog, 2, 3),
             Self::Garage => (Medium::SyncedPages, 2, 3),
             Self::GarageNoFsync => (Medium::UnsyncedPages, 2, 3),
             Self::RedisWait => (Medium::UnsyncedLog, 2, 3),
@@ -105,9 +121,11 @@ impl Setup {
     /// Returns what a read promises.
     pub(crate) fn read_promise(self) -> &'static str {
         match self {
-            Self::Quoit | Self::Garage | Self::GarageNoFsync => {
-                "asks 2 of 3; includes every acknowledged write"
-            }
+            Self::Quoit
+            | Self::Cassandra
+            | Self::CassandraPeriodic
+            | Self::Garage
+            | Self::GarageNoFsync => "asks 2 of 3; includes every acknowledged write",
             Self::QuoitRegister => "is linearizable",
             Self::Etcd => "is linearizable, in one order for all keys",
             Self::QuoitOne => "asks 1 of 3; may be stale",
@@ -116,9 +134,13 @@ impl Setup {
         }
     }
 
-    /// Whether the store has compare-and-set and transactions, and its client here uses them.
-    pub(crate) fn has_compare_and_set(self) -> bool {
-        matches!(self, Self::QuoitRegister | Self::Etcd)
+    /// Whether the store has the operations of a mix, and its client here uses them.
+    pub(crate) fn supports(self, mix: Mix) -> bool {
+        match self {
+            Self::QuoitRegister | Self::Etcd => true,
+            Self::Cassandra | Self::CassandraPeriodic => mix != Mix::Transactions,
+            _ => !mix.is_conditional(),
+        }
     }
 }
 
@@ -128,6 +150,8 @@ impl fmt::Display for Setup {
             Self::Quoit => "Quoit, 3 nodes, W=2 R=2",
             Self::QuoitRegister => "Quoit, 3 nodes, `register` table",
             Self::Etcd => "etcd, 3 nodes",
+            Self::Cassandra => "Cassandra, 3 nodes, `QUORUM`, `batch`",
+            Self::CassandraPeriodic => "Cassandra, 3 nodes, `QUORUM`, `periodic`",
             Self::Garage => "Garage's K2V, 3 nodes, `metadata_fsync`",
             Self::GarageNoFsync => "Garage's K2V, 3 nodes, default settings",
             Self::RedisWait => "Redis, primary and 2 replicas, `WAIT 1`, `everysec`",

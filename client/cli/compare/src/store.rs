@@ -11,6 +11,7 @@ use etcd_client::{Compare, CompareOp, KvClient, Txn, TxnOp};
 use quoit_client::{Client, ClientBuilder, ConflictPolicy, Context, Level, Table, TableOptions};
 use redis::aio::MultiplexedConnection;
 
+use crate::cassandra::Cassandra;
 use crate::garage::Garage;
 use crate::servers::Servers;
 use crate::setup::Setup;
@@ -57,6 +58,8 @@ pub(crate) enum KeyVersion {
     Quoit(Context),
     /// etcd's revision of the last change.
     Etcd(i64),
+    /// See [`Cassandra::version`].
+    Cassandra(Option<i64>),
 }
 
 /// The client of a store. Clones share connections.
@@ -66,6 +69,8 @@ pub(crate) enum Store {
     Quoit(Table, Client),
     /// etcd.
     Etcd(Box<KvClient>),
+    /// Cassandra.
+    Cassandra(Rc<Cassandra>),
     /// Garage's K2V.
     Garage(Rc<Garage>),
     /// Redis, one connection.
@@ -106,6 +111,9 @@ impl Store {
                     .await
                     .map_err(StoreError::of)?;
                 Ok(Self::Etcd(Box::new(client.kv_client())))
+            }
+            Setup::Cassandra | Setup::CassandraPeriodic => {
+                Ok(Self::Cassandra(Rc::new(Cassandra::connect(&servers.addresses).await?)))
             }
             Setup::Garage | Setup::GarageNoFsync => {
                 Ok(Self::Garage(Rc::new(Garage::connect(servers).await?)))
@@ -161,6 +169,7 @@ impl Store {
             Self::Etcd(client) => {
                 client.put(key, value, None).await.map_err(StoreError::of)?;
             }
+            Self::Cassandra(cassandra) => cassandra.put(key, value).await?,
             Self::Garage(garage) => garage.put(slot, key, value).await?,
             Self::Redis(connection) => {
                 let mut command = redis::cmd("SET");
@@ -194,6 +203,7 @@ impl Store {
                 let answer = client.get(key, None).await.map_err(StoreError::of)?;
                 answer.kvs().len() == 1
             }
+            Self::Cassandra(cassandra) => cassandra.get(key).await?,
             Self::Garage(garage) => garage.get(slot, key).await?,
             Self::Redis(connection) => redis_get(connection, key).await?,
             Self::RedisWait(connections) => {
@@ -217,6 +227,7 @@ impl Store {
                     answer.kvs().first().ok_or_else(|| StoreError::Absent(key.to_owned()))?;
                 Ok(KeyVersion::Etcd(found.mod_revision()))
             }
+            Self::Cassandra(cassandra) => Ok(KeyVersion::Cassandra(cassandra.version(key).await?)),
             Self::Garage(_) | Self::Redis(_) | Self::RedisWait(_) => {
                 Err(StoreError::NoCompareAndSet)
             }
@@ -235,6 +246,9 @@ impl Store {
                 let written = table.put_if_context(key, value, context).await;
                 Ok(KeyVersion::Quoit(written.map_err(StoreError::of)?.context))
             }
+            (Self::Cassandra(cassandra), KeyVersion::Cassandra(known)) => Ok(
+                KeyVersion::Cassandra(Some(cassandra.compare_and_set(key, value, *known).await?)),
+            ),
             (Self::Etcd(client), KeyVersion::Etcd(revision)) => {
                 let transaction = Txn::new()
                     .when([Compare::mod_revision(key, CompareOp::Equal, *revision)])
@@ -296,7 +310,7 @@ impl Store {
         match self {
             Self::Quoit(_, client) => client.close().await,
             Self::Garage(garage) => garage.close().await,
-            Self::Etcd(_) | Self::Redis(_) | Self::RedisWait(_) => {}
+            Self::Cassandra(_) | Self::Etcd(_) | Self::Redis(_) | Self::RedisWait(_) => {}
         }
     }
 }
