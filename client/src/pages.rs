@@ -178,7 +178,7 @@ impl Pages {
         self
     }
 
-    /// [`Pages::page_items`] between two pages, for a caller that needs fewer items from now on.
+    /// Sets the number of items that the following requests ask for, with the limits of [`Pages::page_items`].
     pub fn set_page_items(&mut self, items: u32) {
         self.page_items = items.clamp(1, PAGE_ITEMS_MAX);
     }

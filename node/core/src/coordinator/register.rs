@@ -151,7 +151,7 @@ pub(crate) struct RegisterOperation {
     /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
     /// zero.
     promises: Vec<(NodeId, HybridTime, SiblingSet)>,
-    /// The encoded state of the first of these.
+    /// The encoded state of the first promise. Abridged promises are restored from it.
     first_promised: Option<Bytes>,
     abridged: AbridgedAnswers,
     /// What these replicas know about the calls of the round.

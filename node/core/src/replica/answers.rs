@@ -124,7 +124,7 @@ pub(crate) fn merged(outcome: MutationOutcome) -> Result<(), Refusal> {
     }
 }
 
-/// Abridges the sets of an answer from which that leaves out at least `saved_bytes_min` bytes.
+/// Abridges each set of an answer, if this saves at least `saved_bytes_min` bytes.
 pub(crate) fn abridge(answer: &mut ReplicaAnswer, saved_bytes_min: usize) {
     let abridge = |(set, _): &mut WireSet| {
         if let Some(abridged) = codec::abridge(set, saved_bytes_min) {

@@ -30,7 +30,7 @@ impl ReadOperation {
         }
     }
 
-    /// An abridged answer that can be restored now. Asks the replicas again whose answers cannot.
+    /// Restores one waiting abridged answer from a whole one. If a replica's answer matches none, asks it for its whole set.
     pub(super) fn next_expanded(
         &mut self,
         turn: &mut Turn<'_>,
