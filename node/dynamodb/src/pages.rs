@@ -285,7 +285,10 @@ impl Selection {
         if self.filter.is_some() || self.projection.is_some() || self.counts_only {
             return self.examine(&Item::decode(stored)?, page);
         }
-        page.examined_bytes += Item::write_stored_as_json(stored, page.items.begin_element())?;
+        let earlier_bytes = page.items.len_bytes();
+        let written = Item::write_stored_as_json(stored, page.items.begin_element());
+        // A `SELECT` may still answer with the items before a damaged one.
+        page.examined_bytes += written.inspect_err(|_| page.items.truncate(earlier_bytes))?;
         page.examined_count += 1;
         page.count += 1;
         Ok(())
@@ -334,5 +337,22 @@ fn continuation(keys: &KeySchema, end: End, last: Option<Key>) -> Continuation {
         (End::Interrupted(_) | End::Full, Some(key)) => {
             keys.decode_key(&key.partition, &key.sort).map(Some).ok_or_else(Error::foreign_key)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_item_that_cannot_be_read_leaves_nothing_in_its_page() {
+        let table = TableName::of_items(Some("items".to_owned())).unwrap();
+        let selection = PageParameters::default().begin(table, None, None).unwrap();
+        let stored = Item::from_json(br#"{"id":{"S":"a"}}"#).unwrap().encode().unwrap();
+        let mut page = Page::new();
+        selection.examine_stored(&stored, &mut page).unwrap();
+        let before = page.items.len_bytes();
+        assert!(selection.examine_stored(&stored[..stored.len() - 1], &mut page).is_err());
+        assert_eq!((page.items.len_bytes(), page.count), (before, 1));
     }
 }
