@@ -26,7 +26,7 @@ impl Session {
         // From every response, also from late ones: the next write must be later than all that was seen.
         let has_time = self.observe_time(now, id, &response);
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
-        peer.on_answer();
+        peer.on_answer(now);
         match (peer.state, id) {
             (LinkState::Greeting { request: hello, .. }, _) if hello == request => {
                 self.on_greeting(now, link, response, effects);

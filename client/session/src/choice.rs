@@ -23,7 +23,9 @@ const OWN_NODE_LEAD: u32 = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     penalty: u32,
-    distance: u32,
+    is_in_other_datacenter: bool,
+    is_silent: bool,
+    is_in_other_rack: bool,
     load: u32,
 }
 
@@ -65,8 +67,8 @@ impl Best {
 }
 
 impl Session {
-    /// The node for a write or a change in a `register` table: the first of the key's coordinators that can be reached
-    /// and was not tried. So the writes of a key meet at one node, and do not hinder each other. The read of a lane
+    /// The node for a write or a change in a `register` table: the first of the key's coordinators that can be reached,
+    /// was not tried and is not silent. So the writes of a key meet at one node, and do not hinder each other. The read of a lane
     /// goes to the coordinator of the lane's state, which publishes the lane. `None` for other reads, and while no coordinator is
     /// connected and responsive.
     pub(crate) fn choose_coordinator(
@@ -92,12 +94,13 @@ impl Session {
         let nodes = record.register_coordinators(routing.vnode, table.placement(), token);
         let mut able = nodes.filter_map(|node| {
             let peer = self.peers.nodes.get(&node)?;
-            let penalty = self.rank(now, pending, node, peer, record)?.penalty;
-            (penalty <= TRIED).then_some((penalty == TRIED && !is_asked_again, node, peer))
+            let Rank { penalty, is_silent, .. } = self.rank(now, pending, node, peer, record)?;
+            let doubts = (penalty == TRIED && !is_asked_again, is_silent && !is_watch);
+            (penalty <= TRIED).then_some((doubts, node, peer))
         });
         let (_, node, peer) = match able.next()? {
-            first @ (true, ..) => able.find(|(is_tried, ..)| !is_tried).unwrap_or(first),
-            first => first,
+            first @ ((false, false), ..) => first,
+            first => [first].into_iter().chain(able).min_by_key(|(doubts, ..)| *doubts)?,
         };
         if pending.is_hedging() || is_watch || peer.has_room() {
             Some(Choice::Send(node, peer.up()?))
@@ -229,7 +232,18 @@ impl Session {
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;
         let lead = if self.prefers(node, pending, record) { 0 } else { OWN_NODE_LEAD };
-        Some(Rank { penalty, distance: self.distance(node, record), load: peer.in_flight + lead })
+        let zones = self
+            .configuration
+            .own_datacenter()
+            .and_then(|own| Some((own, &record.member(node)?.zone)));
+        let other_rack = zones.filter(|(_, zone)| Some(*zone) != self.configuration.zone.as_ref());
+        Some(Rank {
+            penalty,
+            is_in_other_datacenter: other_rack.is_some_and(|(own, zone)| zone.datacenter != own),
+            is_silent: peer.is_silent(now),
+            is_in_other_rack: other_rack.is_some(),
+            load: peer.in_flight + lead,
+        })
     }
 
     /// Whether a node is the client's own, and may get all requests of this table. A limited rate is divided among the nodes.
@@ -238,19 +252,5 @@ impl Session {
         // Hidden tables count towards the rate of their owner.
         self.configuration.own_node == Some(node)
             && table().is_none_or(|it| it.quota.rate_max.is_none())
-    }
-
-    /// Distance to a node: 0 in the client's rack, 1 in its datacenter, 2 elsewhere. 0 if the client's datacenter is not
-    /// set.
-    fn distance(&self, node: NodeId, record: &ClusterRecord) -> u32 {
-        let own = self.configuration.own_datacenter();
-        let (Some(own), Some(member)) = (own, record.member(node)) else {
-            return 0;
-        };
-        match &member.zone {
-            zone if Some(zone) == self.configuration.zone.as_ref() => 0,
-            zone if zone.datacenter == own => 1,
-            _ => 2,
-        }
     }
 }

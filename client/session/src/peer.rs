@@ -19,6 +19,10 @@ const RESOLVED_RECONNECT_US_MAX: u64 = 1_000_000;
 /// First and longest time for which a node is put last after a timeout. The time doubles with each further timeout.
 const AVOID_US_MIN: u64 = 1_000_000;
 const AVOID_US_MAX: u64 = 30_000_000;
+/// Minimum time without an answer after which a node is silent.
+const SILENT_US_MIN: u64 = 100_000;
+/// Each answer shortens the remembered longest wait by one part in this number.
+const WAIT_DECAY_DIVISOR: u64 = 16;
 
 /// The node that a connection leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,6 +70,10 @@ pub(crate) struct Peer {
     /// Number of requests that timed out since the last answer.
     timeouts: u32,
     pub(crate) in_flight: u32,
+    /// Since when the session waits for the node's next answer, while requests are in flight.
+    waits_since: Instant,
+    /// The longest of the recent waits.
+    longest_wait_us: u64,
     pub(crate) window: Window,
     /// Number of the unanswered request by which the session itself asks for the record, if there is one.
     pub(crate) record_request: Option<u64>,
@@ -89,6 +97,8 @@ impl Peer {
             avoid_until: Instant(0),
             timeouts: 0,
             in_flight: 0,
+            waits_since: Instant(0),
+            longest_wait_us: 0,
             window: Window::default(),
             record_request: None,
             time_request: None,
@@ -151,8 +161,28 @@ impl Peer {
         self.window.on_refused(now, self.in_flight + 1, pause_us);
     }
 
-    /// Ends the penalty for timeouts: the node has answered.
-    pub(crate) fn on_answer(&mut self) {
+    /// Counts a request in `in_flight`.
+    pub(crate) fn on_sent(&mut self, now: Instant) {
+        if self.in_flight == 0 {
+            self.waits_since = now;
+        }
+        self.in_flight += 1;
+    }
+
+    /// Whether the node has answered none of its requests for much longer than usual. The connection to a node that was killed lasts
+    /// for seconds, and each plain write that is sent there ends as unknown.
+    pub(crate) fn is_silent(&self, now: Instant) -> bool {
+        self.in_flight > 0
+            && now.since_us(self.waits_since) > SILENT_US_MIN + 2 * self.longest_wait_us
+    }
+
+    /// Ends the node's silence, and its penalty for timeouts.
+    pub(crate) fn on_answer(&mut self, now: Instant) {
+        if self.in_flight > 0 {
+            let earlier_us = self.longest_wait_us - self.longest_wait_us / WAIT_DECAY_DIVISOR;
+            self.longest_wait_us = earlier_us.max(now.since_us(self.waits_since));
+            self.waits_since = now;
+        }
         if self.timeouts > 0 {
             self.timeouts = 0;
             self.avoid_until = Instant(0);

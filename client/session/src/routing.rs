@@ -257,8 +257,9 @@ impl Session {
         let attempt =
             Attempt { operation: id, node, link, sent: now, is_penalised: false, is_counted };
         self.attempts.insert(request, attempt);
-        let peer = self.peers.node_mut(node).expect("a chosen node is known");
-        peer.in_flight += u32::from(is_counted);
+        if is_counted {
+            self.peers.node_mut(node).expect("a chosen node is known").on_sent(now);
+        }
         effects.push(Effect::Send { link, request, message });
     }
 }

@@ -40,6 +40,33 @@ fn all_writes_of_a_key_go_to_its_preferred_coordinator() {
 }
 
 #[test]
+fn new_writes_avoid_a_silent_coordinator_until_it_answers() {
+    let mut world = World::connected(3);
+    world.session.configuration.in_flight_max = 9;
+    let (_, first) = world.send(plain_write());
+    world.now = world.now.plus_us(SECOND / 5);
+    assert_eq!(world.send(plain_write()).1.link, coordinators()[1]);
+    world.answer(&first, written());
+    // From now on, the node may be this slow. It may be far away.
+    for _ in 0..2 {
+        assert_eq!(world.send(plain_write()).1.link, first.link);
+        world.now = world.now.plus_us(SECOND / 5);
+    }
+}
+
+#[test]
+fn an_idle_coordinator_is_not_silent_and_if_all_are_silent_the_preferred_one_is_asked() {
+    let mut world = World::connected(3);
+    world.session.configuration.in_flight_max = 9;
+    for position in [0, 1, 2, 0] {
+        world.now = world.now.plus_us(SECOND / 5);
+        for _ in 0..2 {
+            assert_eq!(world.send(plain_write()).1.link, coordinators()[position]);
+        }
+    }
+}
+
+#[test]
 fn a_change_whose_connection_is_lost_is_repeated_at_the_next_coordinator() {
     let mut world = World::connected(3);
     let (id, first) = world.send(change(KeyCondition::Absent, None));

@@ -88,3 +88,16 @@ fn a_status_request_for_one_node_is_never_sent_to_another() {
     let outcome = ended(effects, id);
     assert!(matches!(outcome, Err(OperationError::Unreachable { .. })), "{outcome:?}");
 }
+
+#[test]
+fn a_silent_node_loses_the_preference_of_its_rack_but_not_that_of_its_datacenter() {
+    for (datacenter, stays) in [("d", false), ("other", true)] {
+        let mut world = World::connected(3);
+        let zone = Zone { datacenter: datacenter.into(), rack: "own".into() };
+        Arc::make_mut(world.session.record.as_mut().unwrap()).members[0].zone = zone.clone();
+        world.session.configuration.zone = Some(zone);
+        assert_eq!(world.send(put(false)).1.link, LinkId(1));
+        world.now = world.now.plus_us(SECOND / 5);
+        assert_eq!(world.send(put(false)).1.link == LinkId(1), stays);
+    }
+}
