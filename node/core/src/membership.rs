@@ -312,6 +312,11 @@ impl Membership {
         std::mem::take(&mut self.transfers.given_up)
     }
 
+    /// Whether [`Self::take_merged`] or [`Self::take_given_up`] would return anything.
+    pub(crate) fn has_results(&self) -> bool {
+        self.transfers.has_merged() || !self.transfers.given_up.is_empty()
+    }
+
     /// What this node has copied for moves, at the time of the last look.
     pub(crate) fn copying(&self, config: &CoreConfig) -> CopyingStatus {
         self.transfers.copying(config, self.looked_at)

@@ -1,7 +1,7 @@
 //! The core itself: one event in, effects out. Only the handlers here see the whole state of a node.
 //!
 //! This file has the constructor and [`NodeCore::handle`]. The handlers are in files of their own, by the source of the
-//! event: `clients`, `peers`, `storage`, `deadlines`. `continuity` has the steps after a loss of data, `membership` those
+//! event: `clients`, `peers`, `storage`, `deadlines`. `writes` begins or forwards a write, `continuity` has the steps after a loss of data, `membership` those
 //! of changes of members, `configurations` what these mean for operations, `registers` the requests for `register`
 //! tables, `siblings` what passes between shards, `stopped` a shard without its disk, `transactions` those for several keys, `holds` what stops these for a snapshot, `quotas` the limits of tables, `indexes` queries, `jobs` and `sweeps` the background work of feeds and indexes, `damage` the removal of damaged blocks, `access`, `backups` and `names` these parts of the record, and `queries`
 //! and `status` what the core tells about itself.
@@ -35,6 +35,7 @@ mod timings;
 mod transactions;
 mod versions;
 mod watches;
+mod writes;
 
 use std::collections::BTreeMap;
 
@@ -252,7 +253,9 @@ impl NodeCore {
         // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
         // messages to this node itself, which `finish_event` delivers.
         self.follow_unsaved_records(now, effects);
-        self.on_vnodes_merged(now);
+        if self.shard.anti_entropy.has_merged() || self.shard.membership.has_results() {
+            self.on_vnodes_merged(now);
+        }
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
         self.advance_sweeps(now, effects);

@@ -44,7 +44,7 @@ pub struct Tally {
     is_sloppy: bool,
     /// The fallbacks that were asked, each with the primary that it stands in for.
     asked_fallbacks: Vec<(NodeId, NodeId)>,
-    joint: Option<Joint>,
+    joint: Option<Box<Joint>>,
 }
 
 /// The requirements of a joint configuration in addition to the quorum in the old list.
@@ -88,7 +88,7 @@ impl Tally {
         let holders = old.for_holders(lists.old.len());
         let joint =
             Joint { lists: lists.clone(), holders: new.for_holders(lists.new.len()), quorum: new };
-        Self { joint: Some(joint), holders, ..Self::strict(replicas, old) }
+        Self { joint: Some(Box::new(joint)), holders, ..Self::strict(replicas, old) }
     }
 
     /// A sloppy quorum: this one of the nodes of a preference list must answer, primaries or fallbacks.
@@ -103,7 +103,7 @@ impl Tally {
 
     /// Whether a node is the learner of a joint configuration.
     pub fn is_learner(&self, node: NodeId) -> bool {
-        self.joint.as_ref().is_some_and(|Joint { lists, .. }| {
+        self.joint.as_deref().is_some_and(|Joint { lists, .. }| {
             lists.new.contains(&node) && !lists.old.contains(&node)
         })
     }
@@ -148,7 +148,7 @@ impl Tally {
     /// Number of the given nodes. In a joint configuration each list is counted separately, and the result is the
     /// smaller number.
     pub fn count_nodes(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> usize {
-        let Some(Joint { lists, .. }) = &self.joint else { return nodes.count() };
+        let Some(Joint { lists, .. }) = self.joint.as_deref() else { return nodes.count() };
         let count_in = |list: &[NodeId]| nodes.clone().filter(|node| list.contains(node)).count();
         count_in(&lists.old).min(count_in(&lists.new))
     }

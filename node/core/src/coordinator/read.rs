@@ -54,6 +54,7 @@ use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, OutOfLineValue, VersionVector};
+use smallvec::SmallVec;
 
 use self::registers::Dissent;
 use super::abridged::AbridgedAnswers;
@@ -101,7 +102,7 @@ pub(crate) struct ReadOperation {
     deadline: Instant,
     began: Instant,
     /// Replicas that were asked at `began`, and have not answered. Their response times determine when later reads hedge.
-    asked_first: Vec<NodeId>,
+    asked_first: SmallVec<[NodeId; 2]>,
     /// When the read goes on even if no answer comes: asks more replicas, or begins again after a pause.
     wake_at: Instant,
     routing: Routing,
@@ -198,17 +199,21 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
         hedge_delays: &HedgeDelays,
         floors: &RaisedFloors,
-    ) -> (Self, Progress) {
-        let mut order = reading_order(&parts.tally, parts.id.number(), turn);
+    ) -> (Box<Self>, Progress) {
+        // The reads of one batch prefer the same peer, so that they and their answers share packets.
+        let asked = turn.outbox.silences().first_asked(turn.instant());
+        let place = parts.tally.primaries().position(|node| Some(node) == asked);
+        let rotation = place.map_or(parts.id.number(), |place| place as u64);
+        let mut order = reading_order(&parts.tally, rotation, turn);
         order.extend(parts.tally.nodes().filter(|node| parts.tally.is_fallback(*node)));
         let began = turn.instant();
         let wake_at = hedge_delays.hedge_at(&parts.tally, turn);
-        let mut read = Self {
+        let mut read = Box::new(Self {
             id: parts.id,
             origin: parts.origin,
             deadline: parts.deadline,
             began,
-            asked_first: Vec::with_capacity(parts.tally.required()),
+            asked_first: SmallVec::new(),
             wake_at,
             routing: parts.routing,
             policy: parts.policy,
@@ -242,7 +247,7 @@ impl ReadOperation {
             dissent: Dissent::No,
             repetition: Repetition::No,
             phase: Phase::Collecting,
-        };
+        });
         read.ask_first(turn);
         read.ask_for_all_parts(turn);
         let progress = read.conclude(turn, floors);

@@ -138,8 +138,8 @@ impl WriteOperation {
         turn: &mut Turn<'_>,
         dots: &mut Dots,
         hints: &mut Hints,
-    ) -> Result<Self, Failure> {
-        let mut write = Self {
+    ) -> Result<Box<Self>, Failure> {
+        let mut write = Box::new(Self {
             id: parts.id,
             origins: smallvec![parts.origin],
             write_id: parts.write_id,
@@ -172,7 +172,7 @@ impl WriteOperation {
             was_sent: false,
             trouble: None,
             written: None,
-        };
+        });
         write.postpone_fallbacks(turn);
         write.begin_round(turn, dots, hints)?;
         Ok(write)

@@ -215,6 +215,10 @@ impl AntiEntropy {
         std::mem::take(&mut self.merged)
     }
 
+    pub(crate) fn has_merged(&self) -> bool {
+        !self.merged.is_empty()
+    }
+
     /// Remembers when a virtual node was last equal at this node and a peer.
     pub(crate) fn note_compared(&mut self, merged: Merged) {
         let Merged { vnode, placement, peer, since, .. } = merged;

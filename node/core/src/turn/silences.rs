@@ -21,12 +21,20 @@ const JOB_SLOW_AFTER_MS: u64 = 1_000;
 pub(crate) struct Silences {
     /// When the first request was sent after the last message from each peer.
     unanswered_since: BTreeMap<NodeId, Instant>,
+    /// The latest instant at which a peer was asked, and the first such peer.
+    first_asked: Option<(Instant, NodeId)>,
 }
 
 impl Silences {
     /// Notes that a request was sent to a peer.
     pub(crate) fn on_asked(&mut self, node: NodeId, now: Instant) {
         self.unanswered_since.entry(node).or_insert(now);
+        self.first_asked = Some((now, self.first_asked(now).unwrap_or(node)));
+    }
+
+    /// The first peer that was asked at this instant. All events of a driver's batch have the same one.
+    pub(crate) fn first_asked(&self, now: Instant) -> Option<NodeId> {
+        self.first_asked.filter(|(at, _)| *at == now).map(|(_, node)| node)
     }
 
     /// Ends a peer's silence. Call this when a message arrives from the peer, and when its connection begins or ends.

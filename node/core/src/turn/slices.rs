@@ -40,6 +40,7 @@ impl Slices {
     }
 
     /// Returns the request if the worker gets it at once. Otherwise [`Slices::next`] returns it or its slices.
+    #[inline]
     pub(super) fn on_asked(&mut self, (tag, request, until): Asked) -> Option<Asked> {
         let is_repair =
             matches!(tag, Tag::Exchange(_) | Tag::Transfer(_) | Tag::PeerExchange { .. });

@@ -206,6 +206,10 @@ impl Transfers {
         std::mem::take(&mut self.merged)
     }
 
+    pub(crate) fn has_merged(&self) -> bool {
+        !self.merged.is_empty()
+    }
+
     /// Forgets all transfers, because this node has lost data. Answers to their requests are ignored.
     pub(crate) fn on_loss(&mut self) {
         self.running.clear();

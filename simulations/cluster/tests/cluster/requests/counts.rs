@@ -1,10 +1,14 @@
 //! The steps and bytes of each kind of request, while nothing fails.
 
+use std::collections::BTreeSet;
+
+use quoit_core::Effect;
+use quoit_core::peer::PeerMessage;
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyCondition};
 use quoit_protocol::transaction::Work;
 use quoit_protocol::{ClientResponse, Export, ExportSpan, Head, WriteId};
 use quoit_ring::tracking::{IndexProjection, TrackingChange};
-use quoit_ring::{ConflictPolicy, NodeId, TableId, VnodeIndex};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, VnodeIndex};
 
 use super::{POLICIES, kibibyte};
 use crate::feeds::indexes::{by_user, order};
@@ -58,6 +62,27 @@ fn replicas_send_no_values_that_the_coordinator_has() {
 }
 
 #[test]
+fn the_reads_of_one_batch_ask_one_peer_and_batches_take_turns() {
+    let (mut world, table) = World::with_table(1, 3, options(POLICIES[0]));
+    let mut all = BTreeSet::new();
+    for batch in 0..12 {
+        world.begin_counting();
+        for name in (batch..batch + 10).map(named) {
+            world.send_get(node(1), table, name, Level::Quorum);
+        }
+        let asked = |(_, effect)| match effect {
+            Effect::ToPeer { to, message: PeerMessage::Read(_), .. } => Some(to),
+            _ => None,
+        };
+        let peers: BTreeSet<_> =
+            world.seen.take().into_iter().flatten().filter_map(asked).collect();
+        assert_eq!(peers.len(), 1);
+        all.extend(peers);
+    }
+    assert_eq!(all.len(), 2);
+}
+
+#[test]
 fn a_span_reads_no_partitions_that_its_page_has_no_room_for() {
     let (mut world, table) =
         World::sized(2, 3, 64, |_| {}).and_table(options(ConflictPolicy::Latest));
@@ -94,31 +119,50 @@ fn a_transaction_of_two_keys_takes_26_steps() {
     assert_eq!(it.world.cost().steps, 26);
 }
 
-/// The steps for each of 200 puts at once, which give the items of "ann" to `user`. The steps of their lane are rounded off.
-fn steps_of_tracked_put(index_count: usize, user: &str) -> usize {
-    let index = |number| {
-        let mut index = by_user();
-        index.name = format!("index-{number}");
-        index.projection = IndexProjection::Keys;
-        TrackingChange::CreateIndex(index)
-    };
-    let mut it =
-        Tracked::new(5, [feed(1)].into_iter().chain((0..index_count).map(index)).collect());
-    let [_, steps] = [order("ann", 1), order(user, 1).replace("note", "other")].map(|value| {
-        it.world.begin_counting();
-        let send = |name| it.world.send_put(node(1), it.table, put(name, &value));
+impl Tracked {
+    /// A table with a feed and indexes of keys, and 200 items of "ann".
+    fn with_orders(world: World, index_count: usize) -> Self {
+        let index = |number| {
+            let mut index = by_user();
+            index.name = format!("index-{number}");
+            index.projection = IndexProjection::Keys;
+            TrackingChange::CreateIndex(index)
+        };
+        let tracking = [feed(1)].into_iter().chain((0..index_count).map(index)).collect();
+        let mut it = Self::in_world(world, ConflictPolicy::Register, tracking);
+        it.steps_to_give("ann");
+        it
+    }
+
+    /// The steps for each of 200 puts at once, which give the items to `user`. The steps of their lane are rounded off.
+    fn steps_to_give(&mut self, user: &str) -> usize {
+        let value = order(user, 1).replace("note", &self.world.time_us().to_string());
+        self.world.begin_counting();
+        let send = |name| self.world.send_put(node(1), self.table, put(name, &value));
         for request in (0..200).map(named).map(send).collect::<Vec<_>>() {
-            it.world.written(request).expect("all nodes run");
+            self.world.written(request).expect("all nodes run");
         }
-        it.world.cost().steps
-    });
-    assert_eq!(it.found(node(1), user).len(), 200);
-    (steps + 100) / 200
+        let steps = self.world.cost().steps;
+        assert_eq!(self.found(node(1), user).len(), 200);
+        (steps + 100) / 200
+    }
 }
 
 #[test]
 fn a_tracked_put_takes_eight_steps_and_three_for_each_entry_that_changes() {
-    assert_eq!(steps_of_tracked_put(2, "ann"), 8);
-    assert_eq!(steps_of_tracked_put(1, "bob"), 14);
-    assert_eq!(steps_of_tracked_put(2, "bob"), 20);
+    for (index_count, user, steps) in [(2, "ann", 8), (1, "bob", 14), (2, "bob", 20)] {
+        assert_eq!(Tracked::with_orders(World::new(5, 3), index_count).steps_to_give(user), steps);
+    }
+}
+
+#[test]
+fn entries_ask_for_promises_until_the_last_node_is_upgraded() {
+    let mut world = World::with(6, 3, |config| config.first_version = 0);
+    world.set_peer_version(node(3), 7);
+    let mut it = Tracked::with_orders(world, 1);
+    assert_eq!(it.steps_to_give("bob"), 18);
+    it.world.set_peer_version(node(3), 8);
+    it.world.run_ms(10_000);
+    assert!(it.steps_to_give("ann") <= 14);
+    assert!(it.found(node(1), "bob").is_empty());
 }

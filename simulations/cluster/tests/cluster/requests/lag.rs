@@ -64,6 +64,7 @@ fn writers_are_slowed_so_that_the_lag_is_bounded() {
     for (policy, tracking, rate) in [
         (ConflictPolicy::Register, tracking(by_user()), 600),
         (ConflictPolicy::Latest, vec![feed(1)], 100),
+        (ConflictPolicy::Siblings, vec![feed(1)], 100),
     ] {
         let mut it = Tracked::far_apart(World::new(1, 3), policy, tracking);
         let done = it.offer_puts(rate, 40);
