@@ -24,7 +24,7 @@ use crate::world::{World, key, options};
 pub struct Bank {
     pub world: World,
     pub table: TableId,
-    calls: u64,
+    pub calls: u64,
 }
 
 impl Bank {

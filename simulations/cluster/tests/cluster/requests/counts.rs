@@ -70,6 +70,7 @@ fn the_reads_of_one_batch_ask_one_peer_and_batches_take_turns() {
         for name in (batch..batch + 10).map(named) {
             world.send_get(node(1), table, name, Level::Quorum);
         }
+        world.run_ms(5);
         let asked = |(_, effect)| match effect {
             Effect::ToPeer { to, message: PeerMessage::Read(_), .. } => Some(to),
             _ => None,

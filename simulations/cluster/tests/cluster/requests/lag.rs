@@ -6,6 +6,7 @@ use quoit_ring::tracking::TrackingChange;
 
 use crate::feeds::indexes::{by_user, order, tracking};
 use crate::feeds::{Tracked, feed};
+use crate::transactions::Bank;
 use crate::world::{Put, World, named, node, put};
 
 impl Tracked {
@@ -74,6 +75,27 @@ fn writers_are_slowed_so_that_the_lag_is_bounded() {
             "{policy:?}: {done} puts, {seconds} s"
         );
     }
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn transactions_are_slowed_too_and_a_refused_one_writes_nothing() {
+    let Tracked { world, table } =
+        Tracked::far_apart(World::new(1, 3), ConflictPolicy::Register, tracking(by_user()));
+    let mut it = Bank { world, table, calls: 0 };
+    it.run(node(1), vec![it.put("first", "1")]);
+    let send = |call: usize| {
+        it.world.run_ms(15);
+        let steps =
+            (8 * call..8 * call + 8).map(named).map(|name| it.put(name, &order(name, 1))).collect();
+        (named(8 * call), it.send(node(1 + call as u64 % 3), steps))
+    };
+    let mut calls: Vec<_> = (0..1_500).map(send).collect();
+    calls.retain(|(_, request)| {
+        it.wait(*request).is_err_and(|it| it.exceeded() == Some(Exceeded::Rate))
+    });
+    assert!((100..1_300).contains(&calls.len()), "{} were throttled", calls.len());
+    assert!(calls.iter().take(10).all(|(name, _)| it.read(name).is_empty()));
 }
 
 #[test]
