@@ -124,7 +124,7 @@ async fn answer(transport: Transport, mut queue: InboundQueue) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, BATCH).await > 0 {
         for Arrived { inbound, .. } in batch.drain(..) {
-            if let Inbound::Peer { from, request, .. } = inbound {
+            if let Inbound::Peer { from, request, .. } = *inbound {
                 transport.send_peer(from, request, &message);
             }
         }
@@ -172,7 +172,7 @@ async fn ask(
         queue.recv_many(&mut batch, BATCH).await;
         let now = Instant::now();
         for Arrived { inbound, .. } in batch.drain(..) {
-            let Inbound::Peer { request, .. } = inbound else { continue };
+            let Inbound::Peer { request, .. } = *inbound else { continue };
             times.push((now - sent[request as usize]).as_micros());
             if now - start < length {
                 sent[request as usize] = now;

@@ -268,7 +268,7 @@ impl EventLoop {
             self.on_post(post, now, effects);
         }
         for Arrived { inbound, at } in batch.messages.drain(..) {
-            let event = match inbound {
+            let event = match *inbound {
                 Inbound::Peer { from, request, message } => {
                     if message.trace().is_some() {
                         self.core.note_arrival(self.clock.instant_of(at));

@@ -18,11 +18,12 @@ use crate::storage_worker::{Request, Requests};
 use crate::telemetry::{Coordinated, FinishedRequest};
 use crate::transport::shard_of;
 
-/// The storage requests of one batch of events.
+/// The storage requests of one batch of events, and its facts for the gossip.
 #[derive(Default)]
-struct StorageBatch {
+struct Collected {
     writes: Requests,
     reads: Requests,
+    facts: Vec<(&'static str, String)>,
 }
 
 impl EventLoop {
@@ -31,20 +32,30 @@ impl EventLoop {
         // Messages may leave before the storage requests of the same batch are durable. If an effect depends on
         // the result of another one, the core emits it only after the event that reports this result. The docs of
         // `NodeCore` say which effects must stay in order.
-        let mut batch = StorageBatch::default();
+        let mut batch = Collected::default();
         // A read on this thread is answered at once, and the core may add effects for the answer.
         while !effects.is_empty() {
             let mut current = std::mem::take(&mut self.spare_effects);
             std::mem::swap(&mut current, effects);
             self.storage.reader().prefetch(current.iter().filter_map(key_to_read));
             for effect in current.drain(..) {
-                self.carry_out_one(now, effect, &mut batch, effects).await;
+                self.carry_out_one(now, effect, &mut batch, effects);
             }
             self.spare_effects = current;
         }
         self.storage.submit(batch.writes, batch.reads);
         self.transport.flush();
         self.send_post();
+        for (key, value) in batch.facts {
+            if let Some(gossip) = &self.gossip
+                && let Err(error) = gossip.publish(key, &value).await
+            {
+                tracing::warn!(
+                    target: log_target::EVENT_LOOP_EFFECTS,
+                    %error, key, "cannot gossip a fact"
+                );
+            }
+        }
     }
 
     /// Connects to the members of a new record. If they or their addresses have changed, also sends the record to all clients: an idle
@@ -125,11 +136,11 @@ impl EventLoop {
         true
     }
 
-    async fn carry_out_one(
+    fn carry_out_one(
         &mut self,
         now: Now,
         effect: Effect,
-        batch: &mut StorageBatch,
+        batch: &mut Collected,
         effects: &mut Effects,
     ) {
         match effect {
@@ -158,16 +169,7 @@ impl EventLoop {
                 );
                 self.transport.refuse_peer(node, &reason);
             }
-            Effect::Publish { key, value } => {
-                if let Some(gossip) = &self.gossip
-                    && let Err(error) = gossip.publish(key, &value).await
-                {
-                    tracing::warn!(
-                        target: log_target::EVENT_LOOP_EFFECTS,
-                        %error, key, "cannot gossip a fact"
-                    );
-                }
-            }
+            Effect::Publish { key, value } => batch.facts.push((key, value)),
             Effect::FollowRecord(record) => self.follow_record(*record),
             Effect::LeftCluster => {
                 tracing::info!(

@@ -356,7 +356,7 @@ async fn accept_client(
     let (answers, mut requests) = framed(shared, streams, FOREGROUND_PRIORITY)?;
     let first = requests.first().await?;
     let bytes = HEADER_BYTES + first.body.len();
-    match from.inbound(first)? {
+    match from.inbound(first)?.map(|it| *it) {
         Some(hello @ Inbound::Client { message: ClientRequest::Hello(_), .. }) => {
             link.on_request(Instant::now());
             shared.inbox.send(hello, bytes).await?;

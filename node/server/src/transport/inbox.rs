@@ -124,8 +124,8 @@ struct ClientQueue {
 /// An event of the transport, and when it came.
 #[derive(Debug)]
 pub struct Arrived {
-    /// The event.
-    pub inbound: Inbound,
+    /// The event. It is large, and would be copied a dozen times on its way to the core.
+    pub inbound: Box<Inbound>,
     /// When the whole message had been received, before it waited for space in the inbox.
     pub at: Instant,
 }
@@ -138,7 +138,7 @@ impl InboundQueue {
     pub async fn recv(&mut self) -> Option<Inbound> {
         let mut one = Vec::with_capacity(1);
         self.recv_many(&mut one, 1).await;
-        one.pop().map(|arrived| arrived.inbound)
+        one.pop().map(|arrived| *arrived.inbound)
     }
 
     /// Waits for at least one event and appends up to `count_max` events to `into`. Returns their number; 0
@@ -162,7 +162,7 @@ impl InboundQueue {
         let mut clients_bytes = 0;
         for _ in 0..count_max {
             let Some((arrived, bytes)) = queues.take() else { break };
-            match arrived.inbound {
+            match *arrived.inbound {
                 Inbound::Client { .. } => clients_bytes += bytes as usize,
                 _ => peers_bytes += bytes as usize,
             }
@@ -207,7 +207,7 @@ impl Queues {
     }
 
     fn push(&mut self, arrived: Arrived, bytes: u32, own_room: Option<OwnedSemaphorePermit>) {
-        match arrived.inbound {
+        match *arrived.inbound {
             Inbound::Client { connection, .. } | Inbound::ClientClosed { connection } => {
                 // The end of a connection waits here too, so it is delivered after the client's last requests.
                 let queue = self.client_queue(connection);
@@ -288,7 +288,7 @@ impl Inbox {
     /// Queues an event that came in a frame of `bytes` bytes, and waits for space if necessary. The caller
     /// reads nothing more from its stream meanwhile.
     pub(super) async fn send(&self, inbound: Inbound, bytes: usize) -> Result<(), Fault> {
-        self.send_arrived(Arrived { inbound, at: Instant::now() }, bytes).await
+        self.send_arrived(Arrived { inbound: Box::new(inbound), at: Instant::now() }, bytes).await
     }
 
     /// As [`Inbox::send`], for a caller that knows when the frame came.
@@ -296,7 +296,7 @@ impl Inbox {
         let bytes = u32::try_from(bytes + MESSAGE_COST_BYTES).expect("frames are bounded");
         // First the client's own space, then the space of all clients: a client whose own queue is full must
         // not hold shared space while it waits.
-        let own_room = if let Inbound::Client { connection, .. } = arrived.inbound {
+        let own_room = if let Inbound::Client { connection, .. } = *arrived.inbound {
             let own = bytes.min(u32::try_from(CLIENT_INBOUND_BYTES_MAX).unwrap_or(u32::MAX));
             let room = self.waiting.queues().room(connection);
             let own_room = match Arc::clone(&room).try_acquire_many_owned(own) {
@@ -325,7 +325,7 @@ impl Inbox {
     /// be lost.
     pub(super) fn send_event(&self, inbound: Inbound) {
         // Fails only if the receiving end is gone, and then nothing needs the event.
-        let _ = self.put(Arrived { inbound, at: Instant::now() }, 0, None);
+        let _ = self.put(Arrived { inbound: Box::new(inbound), at: Instant::now() }, 0, None);
     }
 
     fn put(
@@ -377,7 +377,7 @@ mod tests {
     fn taken(queue: &mut InboundQueue) -> Vec<(u64, u64)> {
         let mut inbound = Vec::new();
         queue.take_ready(&mut inbound, usize::MAX);
-        let names = inbound.into_iter().map(|arrived: Arrived| match arrived.inbound {
+        let names = inbound.into_iter().map(|arrived: Arrived| match *arrived.inbound {
             Inbound::Client { connection, request, .. } => (connection.0, request),
             _ => (0, 0),
         });
@@ -419,14 +419,14 @@ mod tests {
         inbox.send(asks(9, 1), 100).await.unwrap();
         inbound.clear();
         queue.take_ready(&mut inbound, 2);
-        let first: Vec<&Inbound> = inbound.iter().map(|one| &one.inbound).collect();
+        let first: Vec<&Inbound> = inbound.iter().map(|one| &*one.inbound).collect();
         assert_eq!(first, [&asks(9, 0), &asks(9, 1)]);
         // Its next request waits for one round of the other clients.
         queue.take_ready(&mut inbound, 1);
         inbox.send(asks(9, 2), 100).await.unwrap();
         inbound.clear();
         queue.take_ready(&mut inbound, 300);
-        let place = inbound.iter().position(|one| one.inbound == asks(9, 2)).unwrap();
+        let place = inbound.iter().position(|one| *one.inbound == asks(9, 2)).unwrap();
         assert!((46..200).contains(&place), "{place}");
     }
 

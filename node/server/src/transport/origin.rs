@@ -30,14 +30,14 @@ pub(super) enum Origin {
 impl Origin {
     /// Decodes a frame. `None` for a frame without a message. Fails if the sender may not send this message
     /// here.
-    pub(super) fn inbound(&self, frame: Frame) -> Result<Option<Inbound>, Fault> {
+    pub(super) fn inbound(&self, frame: Frame) -> Result<Option<Box<Inbound>>, Fault> {
         match *self {
             Self::Client { connection } => {
                 let message = ClientRequest::read(&frame).map_err(Fault::garbage)?;
-                Ok(Some(Inbound::Client { connection, request: frame.request, message }))
+                Ok(Some(Box::new(Inbound::Client { connection, request: frame.request, message })))
             }
             Self::Peer { address, .. } if frame.kind == KIND_GOSSIP => {
-                Ok(Some(Inbound::Gossip { from: address, body: frame.body }))
+                Ok(Some(Box::new(Inbound::Gossip { from: address, body: frame.body })))
             }
             Self::Peer { .. } if frame.kind == KIND_OPEN => Ok(None),
             Self::Peer { node, dialled, .. } => {
@@ -48,7 +48,7 @@ impl Origin {
                 if message.is_answer() != dialled {
                     return Err(Fault::garbage("a message came on the wrong connection"));
                 }
-                Ok(Some(Inbound::Peer { from: node, request: frame.request, message }))
+                Ok(Some(Box::new(Inbound::Peer { from: node, request: frame.request, message })))
             }
         }
     }

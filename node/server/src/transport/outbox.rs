@@ -310,7 +310,9 @@ impl Queue {
             let frame = self.open.split_off(start).freeze();
             self.large.push_back(frame);
         }
-        if self.open.len() >= CHUNK_BYTES {
+        // The next frame is probably like this one. A chunk that grew for it would be copied.
+        let is_filled = self.open.len() + length > self.open.capacity();
+        if is_filled || self.open.len() >= CHUNK_BYTES {
             self.end_chunk();
         }
         length

@@ -125,7 +125,7 @@ impl PendingControlRequest {
         &mut self,
         link: &Link,
         shared: &Arc<Shared>,
-        inbound: Inbound,
+        inbound: Box<Inbound>,
         bytes: usize,
     ) -> Result<(), Fault> {
         // Noted first, so that the client does not count as idle while its request waits here.
@@ -133,14 +133,15 @@ impl PendingControlRequest {
         self.submitted().await?;
         // Changes of keys wait for the time, whose answer is as cheap as a refusal. The limits of other control requests
         // would delay them as soon as a few clients change keys.
-        let is_time = matches!(inbound, Inbound::Client { message: ClientRequest::AskTime(_), .. });
+        let is_time =
+            matches!(*inbound, Inbound::Client { message: ClientRequest::AskTime(_), .. });
         link.charge(if is_time { REFUSAL_COST } else { CONTROL_REQUEST_COST });
         let shared = Arc::clone(shared);
         self.0.spawn(async move {
             if !is_time {
                 shared.control_request_turn().await;
             }
-            shared.inbox.send(inbound, bytes).await
+            shared.inbox.send(*inbound, bytes).await
         });
         Ok(())
     }
