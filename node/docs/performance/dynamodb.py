@@ -2,12 +2,13 @@
 
 import http.client
 import json
+import os
 import statistics
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 from cluster import NODES, Cluster, Figures, MeasurementError, run, running
@@ -29,6 +30,15 @@ LATEST = {
 }
 
 
+def headers_of(operation: str) -> dict[str, str]:
+    return {
+        "X-Amz-Target": f"DynamoDB_20120810.{operation}",
+        "X-Amz-Date": "20300101T000000Z",
+        "Content-Type": "application/x-amz-json-1.0",
+        "Authorization": ANY_SIGNATURE,
+    }
+
+
 class Connection:
     """One connection to an endpoint on loopback."""
 
@@ -37,14 +47,10 @@ class Connection:
         stack.callback(self.http.close)
 
     def call(self, operation: str, request: dict[str, Any]) -> dict[str, Any]:
-        headers = {
-            "X-Amz-Target": f"DynamoDB_20120810.{operation}",
-            "X-Amz-Date": "20300101T000000Z",
-            "Content-Type": "application/x-amz-json-1.0",
-            "Authorization": ANY_SIGNATURE,
-        }
         try:
-            self.http.request("POST", "/", json.dumps(request).encode(), headers)
+            self.http.request(
+                "POST", "/", json.dumps(request).encode(), headers_of(operation)
+            )
             response = self.http.getresponse()
         except OSError as error:
             self.http.close()
@@ -106,37 +112,44 @@ def calls(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
 
 
 def rates(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
-    """Measures puts and gets natively, through the endpoint, and in dynoxide."""
+    """Measures puts and gets natively, through the endpoint, and in DynamoDB Local."""
     token = run([*cluster.client, "token", "create", "bench", "--role=admin"]).strip()
     key = {"AWS_ACCESS_KEY_ID": "bench", "AWS_SECRET_ACCESS_KEY": token}
     first = cluster.port + HTTP_PORT_STEP
     nodes = ",".join(f"http://127.0.0.1:{first + node}" for node in range(NODES))
 
-    def measure(name: str, target: str) -> Iterator[Row]:
+    def measure(name: str, target: str, warm_up: int) -> Iterator[Row]:
         def bench(options: str) -> Figures:
-            command = cluster.bench_command(f"{target} --keys={sizes.keys} {options}")
+            command = cluster.bench_command(
+                f"{target} --keys={sizes.peer_keys} {options}"
+            )
             return Figures.parse(run(command, None, **key))
 
         bench("--workload=put --load --operations=1")
         for workload in ("put", "get"):
             cluster.wait_until_idle()
-            times = f"--warm-up={sizes.warm_up} --seconds={sizes.seconds}"
+            times = f"--warm-up={warm_up} --seconds={sizes.seconds}"
             figures = bench(f"--workload={workload} --in-flight=128 {times}")
             yield {"name": name, "workload": workload, **asdict(figures)}
 
-    yield from measure("native", "--policy=register")
-    yield from measure("endpoint", f"--api=dynamodb --endpoint={nodes}")
+    yield from measure("native", "--policy=register", sizes.warm_up)
+    yield from measure("endpoint", f"--api=dynamodb --endpoint={nodes}", sizes.warm_up)
+    name, port = start_local(stack, cluster)
+    target = f"--api=dynamodb --endpoint=http://127.0.0.1:{port}"
+    yield from measure(name, target, sizes.dynamodb_local_warm_up)
+
+
+def start_local(stack: ExitStack, cluster: Cluster) -> tuple[str, int]:
+    """Starts DynamoDB Local. Returns its name with the version, and its port."""
+    folder = Path(os.environ.get("DYNAMODB_LOCAL_LIB", "")).resolve()
+    jar = next(folder.glob("DynamoDBLocal-*.jar"), None)
+    if jar is None:
+        raise MeasurementError(f"DynamoDB Local is not in {folder}: see --help")
     port = cluster.port + 2 * HTTP_PORT_STEP - 1
-    dynoxide = start_dynoxide(stack, cluster, port)
+    command = ["java", f"-Dsqlite4java.library.path={folder}", "-cp", f"{folder}/*"]
+    command += ["software.amazon.dynamodb.services.local.main.ServerRunner"]
+    command += ["-disableTelemetry", "-dbPath", str(cluster.folder), "-port", str(port)]
+    process = stack.enter_context(running(command, AWS_EC2_METADATA_DISABLED="true"))
     connection = Connection(stack, port)
-    cluster.wait_until(dynoxide, lambda: bool(connection.call("ListTables", {})))
-    name = run(["dynoxide", "--version"]).strip()
-    yield from measure(name, f"--api=dynamodb --endpoint=http://127.0.0.1:{port}")
-
-
-def start_dynoxide(
-    stack: ExitStack, cluster: Cluster, port: int
-) -> "subprocess.Popen[str]":
-    file = cluster.folder / "dynoxide.db"
-    command = ["dynoxide", "--host=127.0.0.1", f"--port={port}", f"--db-path={file}"]
-    return stack.enter_context(running(command))
+    cluster.wait_until(process, lambda: bool(connection.call("ListTables", {})))
+    return f"DynamoDB Local {jar.stem.partition('-')[2]}", port

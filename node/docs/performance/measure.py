@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Measures all figures of performance.md, and rewrites its tables and its plot.
+"""Measures all figures of performance.md, and rewrites its tables and its plots.
 
 Builds the programs that are not given, and starts its own clusters on loopback. Each
 part replaces its earlier rows in results.json, so parts can be measured separately.
-The part `peers` needs the programs that client/cli/compare/README.md names,
+The parts `ycsb` and `peers` need the programs that client/cli/compare/README.md names,
 the part `transactions` needs `etcd`, the part `volumes` needs `fio` and `qemu-nbd`,
-and the part `api-rates` needs `dynoxide` (from the crate dynoxide-rs) in the PATH.
+and `api-rates` and `api-items` need Java, and the libraries of DynamoDB Local in the
+folder DYNAMODB_LOCAL_LIB.
 
 Needs Python 3.11. Check this folder with `ruff check`, `ruff format --check` and
 `mypy --strict`.
@@ -225,7 +226,7 @@ def prepare(
             setup.programs[profile], times[profile] = build_quoit(profile)
         if profile in times:
             recorder.record_build(profile, times[profile], setup)
-    if {"peers", "transactions"} & set(names) and arguments.compare is None:
+    if {"ycsb", "peers", "transactions"} & set(names) and arguments.compare is None:
         build_compare(setup.compare)
     return setup
 

@@ -1,51 +1,23 @@
-"""Writes the results into the page, between its markers, and draws the plot."""
+"""Writes the results into the page, between its markers."""
 
-import html
 import re
 from collections.abc import Callable
 from pathlib import Path
 
-from results import Part, Results, Row
+import plots
+from results import Part, Results
+from texts import STORES, failures, milliseconds, rate, stores, table
 from transactions import ACCOUNTS
 
-PLOT = "pictures/peers.svg"
+PLOTS = {"peers": plots.bars, "ycsb": plots.kill}
 PROFILES = {
     "release": "`release`, the default",
     "symbols": "`symbols`, for the Debian package",
-}
-# For each store: its name, whether it syncs before it acknowledges, and its reads.
-STORES = {
-    "quoit": ("Quoit, W=2, R=2", True, "asks 2 of 3"),
-    "quoit-register": ("Quoit, `register` table", True, "is linearizable"),
-    "etcd": ("etcd {}", True, "is linearizable"),
-    "garage": ("Garage {} K2V, `metadata_fsync`", True, "asks 2 of 3"),
-    "garage-no-fsync": ("Garage {} K2V, defaults", False, "asks 2 of 3"),
-    "redis-wait": ("Redis {}, `WAIT 1`, `everysec`", False, "asks the primary"),
 }
 API_TARGETS = {
     "native": "Quoit, `register` table, native",
     "endpoint": "Quoit, DynamoDB API",
 }
-INK, BLUE, GREY = "#1f2937", "#2563eb", "#6b7280"
-
-
-def rate(per_second: float) -> str:
-    """Three significant digits: more would show only noise."""
-    return f"{float(f'{per_second:.3g}'):,.0f}"
-
-
-def milliseconds(microseconds: float) -> str:
-    return f"{float(f'{microseconds / 1000:.2g}'):,g} ms"
-
-
-def table(headings: str, rows: list[list[str]]) -> str:
-    lines = [f"| {headings} |", "|---" * (headings.count("|") + 1) + "|"]
-    return "\n".join(lines + [f"| {' | '.join(row)} |" for row in rows])
-
-
-def failures(rows: list[Row]) -> str:
-    count = sum(row["errors"] for row in rows)
-    return f"Failed operations: {count:,}." if count else "No operation failed."
 
 
 def conditions(results: Results) -> str:
@@ -122,16 +94,6 @@ def profiles(part: Part, results: Results) -> str:
     ) + table(headings, rows)
 
 
-def stores(part: Part) -> list[tuple[str, bool, str, Row]]:
-    """The stores that were measured, in the order of the page."""
-    measured = {row["store"]: row for row in part["rows"]}
-    return [
-        (name.format(row["version"]), is_synced, reads, row)
-        for store, (name, is_synced, reads) in STORES.items()
-        if (row := measured.get(store))
-    ]
-
-
 def peers(part: Part, _: Results) -> str:
     sizes = part["sizes"]
     rows = [
@@ -150,8 +112,67 @@ def peers(part: Part, _: Results) -> str:
         f"Quoit's profile `release`, {sizes['peer_keys']:,} keys, "
         f"{sizes['peer_warm_up']} s of warm-up, {sizes['peer_seconds']} s measured. "
         f"{failures(part['rows'])}\n\n{table(headings, rows)}\n\n"
-        f"![The operations per second of the table, as bars]({PLOT})"
+        "![The operations per second of the table, as bars](pictures/peers.svg)"
     )
+
+
+def ycsb(part: Part, _: Results) -> str:
+    sizes = part["sizes"]
+    rates = [
+        [
+            mix,
+            name,
+            rate(it["per_second"]),
+            f"{rate(it['processor_us'])} µs",
+            f"{rate(it['memory_mib'])} MiB",
+            *(
+                milliseconds(it["paced"][p]) if "paced" in it else ""
+                for p in ("p99_us", "p999_us")
+            ),
+            f"{it['errors'] + it.get('paced', {}).get('errors', 0):,}",
+        ]
+        for mix in ("A", "B", "C", "compare-and-set")
+        for name, _, _, row in stores(part)
+        if (it := row.get(mix))
+    ]
+    kills = [
+        [
+            name,
+            *(milliseconds(row["kill"][it]["p99_us"]) for it in ("before", "after")),
+            f"{row['kill']['after']['errors']:,}",
+        ]
+        for name, _, _, row in stores(part)
+    ]
+    return "\n\n".join(
+        [
+            (
+                f"Profile `release`, {sizes['peer_keys']:,} keys, 64 in flight, "
+                f"{sizes['peer_seconds']} s measured. The warm-up takes "
+                f"{sizes['cassandra_warm_up']} s for Cassandra, and {sizes['peer_warm_up']} s "
+                f"for the others. The fixed rate is {sizes['paced_rate']:,} a second."
+            ),
+            table(
+                "mix | store | per second | processor | memory | p99 | p99.9 | failed",
+                rates,
+            ),
+            "Mix A at the fixed rate, in the 10 s before and after a node is killed:",
+            table("store | p99 before | p99 after | failed after", kills),
+            "![The p99 of each second around the kill](pictures/ycsb.svg)",
+        ]
+    )
+
+
+def api_items(part: Part, _: Results) -> str:
+    rows = [
+        [
+            row["name"],
+            rate(row["quoit"]),
+            rate(row["local"]),
+            f"{row['quoit'] / row['local']:.1f}",
+        ]
+        for row in part["rows"]
+    ]
+    return table("calls a second | Quoit | DynamoDB Local | ratio", rows)
 
 
 def api_rates(part: Part, _: Results) -> str:
@@ -168,7 +189,7 @@ def api_rates(part: Part, _: Results) -> str:
         for row in sorted(part["rows"], key=lambda row: row["workload"] == "get")
     ]
     return (
-        f"Profile `release`, {sizes['keys']:,} keys, 128 in flight, "
+        f"Profile `release`, {sizes['peer_keys']:,} keys, 128 in flight, "
         f"{sizes['warm_up']} s of warm-up, {sizes['seconds']} s measured. "
         f"{failures(part['rows'])}\n\n"
     ) + table("store | workload | operations/s | ratio | p99", rows)
@@ -324,54 +345,14 @@ def refill(part: Part, _: Results) -> str:
     return table("refill rate | nines of a key | p99 of the clients | failed", rows)
 
 
-def plot(part: Part) -> str:
-    """A bar for each store, grouped by whether the store syncs its writes."""
-    left, width, step = 300, 400, 28
-    greatest = max(row["per_second"] for row in part["rows"]) or 1
-
-    def text(x: float, y: int, words: str, more: str = "") -> str:
-        words = html.escape(words.replace("`", ""))
-        return f'<text x="{x:.0f}" y="{y}" fill="{INK}"{more}>{words}</text>'
-
-    y = 30
-    shapes = [text(20, y, "Operations per second, half reads and half writes")]
-    for group, title in [(True, "Writes are synced"), (False, "Writes are not synced")]:
-        y += step + 8
-        shapes.append(text(20, y, title, ' font-weight="bold"'))
-        for name, is_synced, _, row in stores(part):
-            if is_synced != group:
-                continue
-            y += step
-            length = width * row["per_second"] / greatest
-            colour = BLUE if row["store"].startswith("quoit") else GREY
-            shapes += [
-                text(20, y, name),
-                (
-                    f'<rect x="{left}" y="{y - 14}" width="{length:.1f}" height="18" '
-                    f'fill="{colour}"/>'
-                ),
-                text(left + length + 8, y, rate(row["per_second"])),
-            ]
-    size = f'width="780" height="{y + 24}"'
-    return "\n".join(
-        [
-            (
-                f'<svg xmlns="http://www.w3.org/2000/svg" {size} '
-                f'viewBox="0 0 780 {y + 24}" font-family="sans-serif" font-size="14">'
-            ),
-            f'<rect {size} rx="8" fill="white"/>',
-            *shapes,
-            "</svg>\n",
-        ]
-    )
-
-
 TABLES: dict[str, Callable[[Part, Results], str]] = {
     "quoit": quoit,
     "growth": growth,
     "profiles": profiles,
+    "ycsb": ycsb,
     "peers": peers,
     "api-rates": api_rates,
+    "api-items": api_items,
     "api-calls": api_calls,
     "tracked-rates": tracked_rates,
     "watch": watch,
@@ -393,7 +374,7 @@ def replace_block(page: str, name: str, text: str) -> str:
 
 
 def write(results: Results, source: Path, folder: Path) -> None:
-    """Writes the page `source` with the results, and the plot, into `folder`."""
+    """Writes the page `source` with the results, and the plots, into `folder`."""
     missing = "Not measured."
     page = source.read_text()
     page = replace_block(
@@ -406,6 +387,6 @@ def write(results: Results, source: Path, folder: Path) -> None:
             text += "\n\nThis measurement is incomplete."
         page = replace_block(page, name, text)
     (folder / source.name).write_text(page)
-    if "peers" in results:
-        (folder / PLOT).parent.mkdir(exist_ok=True)
-        (folder / PLOT).write_text(plot(results["peers"]))
+    (folder / "pictures").mkdir(exist_ok=True)
+    for name in PLOTS.keys() & results.keys():
+        (folder / "pictures" / f"{name}.svg").write_text(PLOTS[name](results[name]))

@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 import dynamodb
+import items
 import refills
 import tenants
 import tracking
@@ -36,6 +37,8 @@ WORKLOADS = [
 ]
 # The stores of the comparison. Each of Quoit's is measured next to its closest peer.
 STORES = ["etcd", "quoit-register", "quoit", "garage", "garage-no-fsync", "redis-wait"]
+YCSB_STORES = ["cassandra", "quoit", "quoit-register", "etcd", "cassandra-periodic"]
+CASSANDRA_POM = Path(__file__).parents[3] / "client/cli/compare/cassandra/pom.xml"
 PEER_PROGRAMS = {"etcd": "etcd", "garage": "garage", "redis": "redis-server"}
 
 
@@ -57,6 +60,17 @@ class Setup:
     ) -> Cluster:
         port = self.port + PORT_STEP * list(self.programs).index(name)
         return Cluster(stack, self.programs[name], self.data, port, **variables)
+
+    def run_compare(self, store: str, option: str) -> list[Row]:
+        sizes = self.sizes
+        warm_up = (
+            sizes.cassandra_warm_up if "cassandra" in store else sizes.peer_warm_up
+        )
+        command = [str(self.compare), f"--quoit={self.programs['release']}"]
+        command += [f"--only={store}", option, "--json", "--no-warm-up-check"]
+        command += [f"--warm-up={warm_up}", f"--seconds={sizes.peer_seconds}"]
+        output = run([*command, f"--keys={sizes.peer_keys}"], TMPDIR=str(self.data))
+        return [json.loads(line) for line in output.splitlines()]
 
     def times(self) -> str:
         return f"--warm-up={self.sizes.warm_up} --seconds={self.sizes.seconds}"
@@ -152,21 +166,25 @@ def ratio_of(rates: list[float], base: list[float]) -> tuple[float, float]:
     return ratio, math.sqrt(squares * count / max(count - 1, 1)) / sum(base)
 
 
+def ycsb(setup: Setup) -> Iterator[Row]:
+    """A row for each store, with the figures of each mix under the mix's name."""
+    for store in YCSB_STORES:
+        lines = setup.run_compare(store, f"--ycsb={setup.sizes.paced_rate}")
+        version = version_of(store.partition("-")[0], setup)
+        yield {"store": store, "version": version} | {it["mix"]: it for it in lines}
+
+
 def peers(setup: Setup) -> Iterator[Row]:
     return compare(setup, "half", STORES)
 
 
 def compare(setup: Setup, mix: str, stores: list[str]) -> Iterator[Row]:
     """Runs the comparison once for each store. A store that fails stops no other."""
-    sizes, failures = setup.sizes, []
-    command = [str(setup.compare), f"--quoit={setup.programs['release']}"]
-    command += [f"--mix={mix}", "--json", "--no-warm-up-check"]
-    command += [f"--warm-up={sizes.peer_warm_up}", f"--seconds={sizes.peer_seconds}"]
-    command += [f"--keys={sizes.peer_keys}"]
+    failures = []
     for store in stores:
         try:
             version = version_of(store.partition("-")[0], setup)
-            row = json.loads(run([*command, f"--only={store}"], TMPDIR=str(setup.data)))
+            [row] = setup.run_compare(store, f"--mix={mix}")
         except (MeasurementError, OSError) as error:
             failures.append(f"{store}: {error}")
             continue
@@ -183,6 +201,8 @@ def compare(setup: Setup, mix: str, stores: list[str]) -> Iterator[Row]:
 
 
 def version_of(peer: str, setup: Setup) -> str:
+    if peer == "cassandra":
+        return str(re.findall("<version>(.*?)<", CASSANDRA_POM.read_text())[-1])
     if peer not in PEER_PROGRAMS:
         return ""
     if peer in setup.versions:
@@ -196,6 +216,11 @@ def version_of(peer: str, setup: Setup) -> str:
 def api_rates(setup: Setup) -> Iterator[Row]:
     with ExitStack() as stack:
         yield from dynamodb.rates(stack, setup.cluster(stack), setup.sizes)
+
+
+def api_items(setup: Setup) -> Iterator[Row]:
+    with ExitStack() as stack:
+        yield from items.rates(stack, setup.cluster(stack), setup.sizes)
 
 
 def api_calls(setup: Setup) -> Iterator[Row]:
@@ -245,8 +270,10 @@ PARTS: dict[str, Callable[[Setup], Iterator[Row]]] = {
     "quoit": quoit,
     "profiles": profiles,
     "growth": growth,
+    "ycsb": ycsb,
     "peers": peers,
     "api-rates": api_rates,
+    "api-items": api_items,
     "api-calls": api_calls,
     "tracked-rates": tracked_rates,
     "watch": watch,

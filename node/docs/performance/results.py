@@ -34,6 +34,10 @@ class Sizes:
     peer_keys: int = 5_000
     peer_warm_up: int = 8
     peer_seconds: int = 15
+    cassandra_warm_up: int = 600
+    dynamodb_local_warm_up: int = 30
+    # Operations a second that all stores can carry.
+    paced_rate: int = 500
     volume_mib: int = 1024
 
     def longer(self, factor: int) -> "Sizes":
@@ -62,6 +66,8 @@ TRIAL_SIZES = Sizes(
     peer_keys=200,
     peer_warm_up=0,
     peer_seconds=1,
+    cassandra_warm_up=1,
+    dynamodb_local_warm_up=1,
     volume_mib=16,
 )
 
