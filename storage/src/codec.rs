@@ -23,9 +23,10 @@ mod extension;
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::HybridTime;
 
+use crate::put::Put;
 use crate::version::{
     Actor, Content, Dot, INLINE_BYTES_MAX, SiblingSet, Version, VersionVector, Versions,
 };

@@ -24,12 +24,13 @@ mod derived;
 
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::{HybridTime, NodeId, TableId, Token, VnodeCount, VnodeIndex};
 
 pub(crate) use self::calls::CallEntry;
 pub(crate) use self::derived::garbage_lists;
 pub use self::derived::{due_lists, due_prefix, rows_prefix};
+use crate::put::Put;
 use crate::version::{Actor, Dot};
 
 /// Size of token, table and length.

@@ -21,6 +21,7 @@ pub mod journal;
 pub mod layout;
 pub mod log;
 pub mod prefetch;
+mod put;
 pub mod small_file;
 pub mod store;
 pub mod stored;

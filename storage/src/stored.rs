@@ -15,13 +15,14 @@
 //! The **era** counts the losses of unknown extent. After such a loss, sets of earlier eras are incomplete too, and
 //! absent keys are unknown (see `store::vnodes`).
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use quoit_ring::{HybridTime, Placement};
 
 use crate::codec;
 use crate::layout::StoredKey;
+use crate::put::Put;
 use crate::version::SiblingSet;
 
 const FORMAT: u8 = 1;

@@ -39,7 +39,7 @@
 mod check;
 mod separate;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::calls::Receipting;
@@ -49,6 +49,7 @@ use super::masks::Masking;
 use crate::codec;
 use crate::digest::{BUCKET_BYTES, BucketDelta, Count, Delta, Digests};
 use crate::layout::StoredKey;
+use crate::put::Put;
 use crate::stored::{Era, Standing, Stored};
 use crate::version::SiblingSet;
 

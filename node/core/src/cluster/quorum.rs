@@ -391,6 +391,13 @@ impl Tally {
 
     /// Number of answers that count and are in one of the given states. A primary and its fallback count once.
     fn count_of(&self, answers: &[Answer]) -> usize {
+        if self.asked_fallbacks.is_empty() {
+            return self
+                .replicas
+                .iter()
+                .filter(|(it, answer)| answers.contains(answer) && self.counts(*it))
+                .count();
+        }
         let counts = |(preference, answer): &&(Preference, Answer)| match preference {
             _ if !self.counts(*preference) => false,
             // Counted with the primary that it stands in for.

@@ -94,6 +94,7 @@ impl Slices {
     }
 
     /// Takes the first waiting request, if the worker has room for it.
+    #[inline]
     pub(super) fn next(&mut self) -> Option<Asked> {
         let sent_bytes: usize = self.sent.iter().map(|(_, bytes)| bytes).sum();
         if self.flushed == 0 && !self.sent.is_empty() && sent_bytes >= self.slice_bytes {
@@ -106,6 +107,7 @@ impl Slices {
     }
 
     /// Returns the answer to the whole request, unless further slices are unanswered. If a slice fails, the whole merge does.
+    #[inline]
     pub(super) fn on_answered(&mut self, tag: Tag, answer: StorageAnswer) -> Option<StorageAnswer> {
         let Some(at) = self.sent.iter().position(|(sent, _)| *sent == tag) else {
             return Some(answer);

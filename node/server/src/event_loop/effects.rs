@@ -33,6 +33,9 @@ impl EventLoop {
         // the result of another one, the core emits it only after the event that reports this result. The docs of
         // `NodeCore` say which effects must stay in order.
         let mut batch = Collected::default();
+        let is_write =
+            |it: &&Effect| matches!(it, Effect::ToStorage { request, .. } if !request.is_read());
+        batch.writes.reserve(effects.iter().filter(is_write).count());
         // A read on this thread is answered at once, and the core may add effects for the answer.
         while !effects.is_empty() {
             let mut current = std::mem::take(&mut self.spare_effects);

@@ -202,7 +202,8 @@ fn the_own_node_has_no_lead_if_it_is_slow_or_the_table_has_a_limited_rate() {
     for (in_flight, rate, asked) in [(1, 0, 1), (33, 0, 2), (1, 100, 2)] {
         let mut world = world(Some("dc1"), Level::LocalQuorum);
         world.session.configuration.own_node = Some(NodeId(1));
-        world.session.peers.nodes.get_mut(&NodeId(1)).unwrap().in_flight = in_flight;
+        (0..in_flight)
+            .for_each(|_| world.session.peers.node_mut(NodeId(1)).unwrap().on_sent(world.now));
         let record = Arc::make_mut(world.session.record.as_mut().unwrap());
         record.tables[0].quota.rate_max = std::num::NonZeroU64::new(rate);
         assert_eq!(world.send(get()).1.link, LinkId(asked));
