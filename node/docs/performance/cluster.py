@@ -25,7 +25,7 @@ ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()
     if not name.startswith(("QUOIT_", "MIMALLOC_"))
-}
+} | {"AWS_EC2_METADATA_DISABLED": "true"}
 # Every run needs a seed of its own. Otherwise it would use the keys of the run
 # before, which are in the caches.
 SEEDS = itertools.count(1)
@@ -118,11 +118,13 @@ class Cluster:
             self.up, lambda: run([*self.client, "status"]).startswith("no problems")
         )
 
-    def start(self, command: str, *arguments: str) -> "subprocess.Popen[str]":
+    def start(
+        self, command: str, *arguments: str, program: str = ""
+    ) -> "subprocess.Popen[str]":
         """Starts a program that runs as long as the cluster."""
         log = self.stack.enter_context((self.folder / f"{command}.log").open("a"))
         process = subprocess.Popen(
-            [self.program, command, *arguments],
+            [program or self.program, command, *arguments],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

@@ -11,7 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from cluster import NODES, Cluster, Figures, MeasurementError, run, running
+from cluster import NODES, Cluster, Figures, MeasurementError, run
 from results import Row, Sizes
 
 # Distance between a node's port and its HTTP port, in `quoit up`.
@@ -146,10 +146,10 @@ def start_local(stack: ExitStack, cluster: Cluster) -> tuple[str, int]:
     if jar is None:
         raise MeasurementError(f"DynamoDB Local is not in {folder}: see --help")
     port = cluster.port + 2 * HTTP_PORT_STEP - 1
-    command = ["java", f"-Dsqlite4java.library.path={folder}", "-cp", f"{folder}/*"]
+    command = ["-cp", f"{folder}/*", f"-Dsqlite4java.library.path={folder}"]
     command += ["software.amazon.dynamodb.services.local.main.ServerRunner"]
     command += ["-disableTelemetry", "-dbPath", str(cluster.folder), "-port", str(port)]
-    process = stack.enter_context(running(command, AWS_EC2_METADATA_DISABLED="true"))
+    process = cluster.start(*command, program="java")
     connection = Connection(stack, port)
     cluster.wait_until(process, lambda: bool(connection.call("ListTables", {})))
     return f"DynamoDB Local {jar.stem.partition('-')[2]}", port

@@ -109,7 +109,7 @@ async def send(ports: list[int], waiting: Iterator[bytes]) -> int:
                     body = await reader.readexactly(int(length))
                     if head.startswith(b"HTTP/1.1 200"):
                         break
-                    if b"throttled" not in body:
+                    if b"throttl" not in body.lower():
                         raise MeasurementError(f"a call has failed: {body!r}")
                     await asyncio.sleep(0.05)
                 count += 1
@@ -126,13 +126,14 @@ def load(stack: ExitStack, ports: list[int], items: int) -> None:
 def rate(
     cluster: Cluster, ports: list[int], operation: str, items: int, seconds: int
 ) -> float:
-    """Calls a second. The time includes that in which indexes and stream catch up."""
+    """Calls a second. Quoit's writes last until indexes and stream have caught up."""
     # Two versions of each item, because a write that changes nothing has no event.
     endless = itertools.cycle(requests(operation, items) + requests(operation, items))
     began = time.monotonic()
     waiting = itertools.takewhile(lambda _: time.monotonic() < began + seconds, endless)
     count = asyncio.run(send(ports, waiting))
-    catch_up(cluster)
+    if len(ports) == NODES and operation in ("PutItem", "UpdateItem"):
+        catch_up(cluster)
     return round(count / (time.monotonic() - began), 1)
 
 

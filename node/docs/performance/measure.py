@@ -5,8 +5,9 @@ Builds the programs that are not given, and starts its own clusters on loopback.
 part replaces its earlier rows in results.json, so parts can be measured separately.
 The parts `ycsb` and `peers` need the programs that client/cli/compare/README.md names,
 the part `transactions` needs `etcd`, the part `volumes` needs `fio` and `qemu-nbd`,
-and `api-rates` and `api-items` need Java, and the libraries of DynamoDB Local in the
-folder DYNAMODB_LOCAL_LIB.
+and `api-rates` and `api-items` need Java and DynamoDB Local. The variable
+DYNAMODB_LOCAL_LIB names a folder with Maven's software.amazon.dynamodb:DynamoDBLocal
+(3.3.1) and all its dependencies.
 
 Needs Python 3.11. Check this folder with `ruff check`, `ruff format --check` and
 `mypy --strict`.
@@ -39,6 +40,7 @@ FAILURES = (
     MeasurementError,
     subprocess.TimeoutExpired,
     OSError,
+    EOFError,
     ValueError,
     LookupError,
 )

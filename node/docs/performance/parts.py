@@ -37,7 +37,7 @@ WORKLOADS = [
 ]
 # The stores of the comparison. Each of Quoit's is measured next to its closest peer.
 STORES = ["etcd", "quoit-register", "quoit", "garage", "garage-no-fsync", "redis-wait"]
-YCSB_STORES = ["cassandra", "quoit", "quoit-register", "etcd", "cassandra-periodic"]
+YCSB_STORES = ["quoit-register", "etcd", "quoit", "cassandra", "cassandra-periodic"]
 CASSANDRA_POM = Path(__file__).parents[3] / "client/cli/compare/cassandra/pom.xml"
 PEER_PROGRAMS = {"etcd": "etcd", "garage": "garage", "redis": "redis-server"}
 
@@ -63,9 +63,10 @@ class Setup:
 
     def run_compare(self, store: str, option: str) -> list[Row]:
         sizes = self.sizes
-        warm_up = (
-            sizes.cassandra_warm_up if "cassandra" in store else sizes.peer_warm_up
-        )
+        warm_up = {
+            "cassandra": sizes.cassandra_warm_up,
+            "cassandra-periodic": sizes.cassandra_warm_up // 2,
+        }.get(store, sizes.peer_warm_up)
         command = [str(self.compare), f"--quoit={self.programs['release']}"]
         command += [f"--only={store}", option, "--json", "--no-warm-up-check"]
         command += [f"--warm-up={warm_up}", f"--seconds={sizes.peer_seconds}"]

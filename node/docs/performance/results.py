@@ -35,7 +35,7 @@ class Sizes:
     peer_warm_up: int = 8
     peer_seconds: int = 15
     cassandra_warm_up: int = 600
-    dynamodb_local_warm_up: int = 30
+    dynamodb_local_warm_up: int = 15
     # Operations a second that all stores can carry.
     paced_rate: int = 500
     volume_mib: int = 1024

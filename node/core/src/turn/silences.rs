@@ -32,7 +32,7 @@ impl Silences {
         self.first_asked = Some((now, self.first_asked(now).unwrap_or(node)));
     }
 
-    /// The first peer that was asked at this instant. All events of a driver's batch have the same one.
+    /// The first peer that was asked at this instant. All events of a driver's batch have the same instant.
     pub(crate) fn first_asked(&self, now: Instant) -> Option<NodeId> {
         self.first_asked.filter(|(at, _)| *at == now).map(|(_, node)| node)
     }

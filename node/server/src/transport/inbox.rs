@@ -124,7 +124,7 @@ struct ClientQueue {
 /// An event of the transport, and when it came.
 #[derive(Debug)]
 pub struct Arrived {
-    /// The event. It is large, and would be copied a dozen times on its way to the core.
+    /// The event. It is boxed, because it is large, and is moved a dozen times on its way to the core.
     pub inbound: Box<Inbound>,
     /// When the whole message had been received, before it waited for space in the inbox.
     pub at: Instant,
