@@ -120,9 +120,7 @@ def rates(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
 
     def measure(name: str, target: str, warm_up: int) -> Iterator[Row]:
         def bench(options: str) -> Figures:
-            command = cluster.bench_command(
-                f"{target} --keys={sizes.peer_keys} {options}"
-            )
+            command = cluster.bench_command(f"{target} --keys={sizes.keys} {options}")
             return Figures.parse(run(command, None, **key))
 
         bench("--workload=put --load --operations=1")

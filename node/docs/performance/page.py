@@ -190,7 +190,7 @@ def api_rates(part: Part, _: Results) -> str:
         for row in sorted(part["rows"], key=lambda row: row["workload"] == "get")
     ]
     return (
-        f"Profile `release`, {sizes['peer_keys']:,} keys, 128 in flight, "
+        f"Profile `release`, {sizes['keys']:,} keys, 128 in flight, "
         f"{sizes['warm_up']} s of warm-up, {sizes['seconds']} s measured. "
         f"{failures(part['rows'])}\n\n"
     ) + table("store | workload | operations/s | ratio | p99", rows)
