@@ -310,7 +310,7 @@ impl Queue {
             let frame = self.open.split_off(start).freeze();
             self.large.push_back(frame);
         }
-        // The next frame is probably like this one. A chunk that grew for it would be copied.
+        // End the chunk if another frame of this size would not fit, because growing it would copy its bytes.
         let is_filled = self.open.len() + length > self.open.capacity();
         if is_filled || self.open.len() >= CHUNK_BYTES {
             self.end_chunk();

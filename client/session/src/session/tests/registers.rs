@@ -47,7 +47,7 @@ fn new_writes_avoid_a_silent_coordinator_until_it_answers() {
     world.now = world.now.plus_us(SECOND / 5);
     assert_eq!(world.send(plain_write()).1.link, coordinators()[1]);
     world.answer(&first, written());
-    // From now on, the node may be this slow. It may be far away.
+    // That answer took 200 ms, so another wait of 200 ms does not count as silence.
     for _ in 0..2 {
         assert_eq!(world.send(plain_write()).1.link, first.link);
         world.now = world.now.plus_us(SECOND / 5);
