@@ -438,7 +438,7 @@ pub enum TableChangeError {
     /// The table cannot have this schema; nothing was sent.
     #[error("the table cannot have this schema: {0}")]
     Schema(SchemaError),
-    /// Nothing was changed: a table with a schema was to be created, and another table has its name.
+    /// Nothing was changed: a table with a schema was to be created, or a table was to be restored, and another table has the new name.
     #[error("the tables were not changed: {}", SchemaRefusal::Exists.text())]
     Exists,
     /// Nothing was changed: the schema that was to be replaced is not the table's present one.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quoit_admin::{ClusterView, STATUS_PATIENCE, safe_text, stored_name};
 use quoit_client::runtime::unless;
 use quoit_client::tracking::{TrackingChange, WaitError};
-use quoit_client::{Client, NewTable, WallTime};
+use quoit_client::{Client, NewTable, TableChangeError, WallTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -83,21 +83,16 @@ impl PointInTime {
             Self::At(at) => Some(at),
         };
         let name = stored_name(into);
-        if let Some(table) = client.refresh_record().await?.table(&name) {
-            let exists = || {
-                format!(
-                    "the table {into} exists, and a restore needs a new one: choose another name"
-                )
-            };
-            return Err(CommandError::BadInput(
-                table.refusal_while_restored().unwrap_or_else(exists),
-            ));
-        }
         let mut table = NewTable::restored(into, find(client, source).await?.definition(), at);
         table
             .tracking
             .retain(|change| has_indexes || !matches!(change, TrackingChange::CreateIndex(_)));
-        let record = client.create(table).await?;
+        let record = client.create(table).await.map_err(|error| match error {
+            TableChangeError::Exists => CommandError::BadInput(format!(
+                "the table {into} exists, and a restore needs a new one: choose another name; `quoit tables` shows a restore that has begun"
+            )),
+            error => error.into(),
+        })?;
         let at = record
             .table(&name)
             .and_then(|it| Some(it.restore.as_ref()?.at.utc_text()))

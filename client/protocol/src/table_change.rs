@@ -301,7 +301,7 @@ fn audit_text(change: &TrackingChange) -> String {
             format!("recovery on with period {} s", period_ms / 1_000)
         }
         TrackingChange::DisableHistory => "recovery off".to_owned(),
-        TrackingChange::Restore { source, at } => {
+        TrackingChange::Restore { source, at, .. } => {
             let at = at.map_or_else(|| "the latest time".to_owned(), |at| at.utc_text());
             format!("restore of the table with the id {} to {at}", source.0)
         }

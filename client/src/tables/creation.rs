@@ -161,6 +161,11 @@ impl Client {
             };
             table.options = TableOptions { replication, ..TableOptions::default() };
         }
+        for change in &mut table.tracking {
+            if let TrackingChange::Restore { call: call @ (0, 0), .. } = change {
+                *call = self.runtime().new_id();
+            }
+        }
         if table.kind != NewKind::Plain {
             table.options.policy = ConflictPolicy::Register;
         }

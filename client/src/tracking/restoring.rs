@@ -29,7 +29,11 @@ impl NewTable {
             .indexes()
             .iter()
             .map(|index| TrackingChange::CreateIndex(index.definition.clone()));
-        table.tracked(indexes.chain([TrackingChange::Restore { source: source.id, at }]))
+        table.tracked(indexes.chain([TrackingChange::Restore {
+            source: source.id,
+            at,
+            call: (0, 0),
+        }]))
     }
 }
 
@@ -46,15 +50,7 @@ impl Client {
         at: Option<WallTime>,
         into: &str,
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
-        let table = NewTable::restored(into, source.definition(), at);
-        // Without a newer record, the creation fails too, and says why.
-        let record = self.refresh_record().await.unwrap_or_else(|_| self.record());
-        let is_items = matches!(table.kind, NewKind::Items { .. });
-        let name = if is_items { crate::TableSchema::table_name(into) } else { table.name.clone() };
-        if record.table(&name).is_some() {
-            return Err(TableChangeError::Exists);
-        }
-        self.create(table).await
+        self.create(NewTable::restored(into, source.definition(), at)).await
     }
 
     /// Waits until the restore into this table is done. There is no deadline: drop the future to stop waiting.

@@ -194,11 +194,8 @@ impl Callers {
                 extension.access = Access::default();
             }
         }
-        if !self.knows(connection, IndexDefinition::COMPOSITE_SINCE) {
-            record.hide_composite_indexes();
-        }
-        if !self.knows(connection, HISTORY_SINCE) {
-            withhold_histories(record);
+        if !self.knows(connection, IndexDefinition::COMPOSITE_SINCE.max(HISTORY_SINCE)) {
+            record.hide_tracking_of_protocol_8();
         }
         // The client would refuse the names of hidden tables. Its plans need none of them, except to spread fragments over the racks.
         if !self.knows(connection, TRACKING_SINCE) {
@@ -393,17 +390,9 @@ pub(crate) fn withhold_composite_indexes(message: &mut ClientResponse) {
     };
     if let Some(shared) = shared.as_mut().filter(|record| record.has_composite_index()) {
         let mut record = ClusterRecord::clone(shared);
-        record.hide_composite_indexes();
+        record.hide_tracking_of_protocol_8();
         *shared = SharedRecord::from(record);
     }
-}
-
-/// An older client skips a table's history, and would refuse its hidden table as one that belongs to nothing.
-fn withhold_histories(record: &mut ClusterRecord) {
-    let trackings = record.tables.iter_mut().filter_map(|table| table.tracking.as_mut());
-    let histories = trackings.filter_map(|tracking| Arc::make_mut(tracking).history.take());
-    let hidden = Vec::from_iter(histories.map(|history| history.id));
-    record.tables.retain(|table| !hidden.contains(&table.id));
 }
 
 fn audit_outcome(failure: &Failure) -> AuditOutcome {

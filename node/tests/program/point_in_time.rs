@@ -24,6 +24,33 @@ fn a_table_is_restored_to_the_time_before_a_mistake() {
     up.stop();
 }
 
+#[test]
+#[ignore = "slow: .ci/run stories"]
+fn a_history_moves_to_new_nodes_and_is_restored_in_both_datacenters() {
+    let launcher = cluster().nodes(4).datacenters(2).replication(2).vnodes(16);
+    let up = launcher.start();
+    run(&up, "tables create orders --n dc1=2,dc2=1 --recovery 1d");
+    let client = up.client();
+    let orders = client.table("orders").expect("it was created");
+    let write_all = |value: &'static str| {
+        let write = |key| orders.replace(format!("order {key}"), value).expect("all are up");
+        (0..40).map(|key| write(key).dot.time.wall()).max().expect("there are keys").utc_text()
+    };
+    let before = write_all("paid");
+    let wanted = held(&client, "orders");
+    std::thread::sleep(std::time::Duration::from_millis(2));
+    write_all("lost");
+    client.close();
+    up.stop();
+
+    let up = launcher.nodes(6).start();
+    up.wait_for_states(&["serving"; 6]);
+    let restored = up.json(&["restore", "--table", "orders", "--at", &before, "--into", "paid"]);
+    assert_eq!(restored["datacenters"], json!({ "dc1": 2, "dc2": 1 }));
+    assert_eq!(held(&up.client(), "paid"), wanted);
+    up.stop();
+}
+
 fn run(up: &Up, line: &str) -> String {
     up.run(&Vec::from_iter(line.split(' ')))
 }

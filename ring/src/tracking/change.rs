@@ -52,6 +52,8 @@ pub enum TrackingChange {
         source: TableId,
         /// The time; `None` for the latest possible one.
         at: Option<WallTime>,
+        /// A random id of the call, by which its repetition recognises the table. The client library fills it in.
+        call: (u64, u64),
     },
     /// The job that fills this table has ended. For nodes.
     EndRestore {
@@ -256,8 +258,8 @@ impl Draft<'_> {
                 }
                 Ok(())
             }
-            TrackingChange::Restore { source, at } if self.is_new => {
-                self.record.begin_restore(self.at, *source, *at, self.now)
+            TrackingChange::Restore { source, at, call } if self.is_new => {
+                self.record.begin_restore(self.at, *source, *at, *call, self.now)
             }
             TrackingChange::Restore { .. } => Err(TrackingError::Target),
             TrackingChange::EndRestore { table, failure } => {

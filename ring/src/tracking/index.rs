@@ -1,7 +1,6 @@
 //! The definitions of indexes. `quoit-protocol` derives the entries of values from them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -286,21 +285,6 @@ impl ClusterRecord {
     /// Whether only programs from [`IndexDefinition::COMPOSITE_SINCE`] on can decode the indexes of this record.
     pub fn has_composite_index(&self) -> bool {
         self.tables.iter().flat_map(Table::indexes).any(|index| index.definition.is_composite())
-    }
-
-    /// Leaves out the composite indexes and their hidden tables, for a client that cannot decode them. Such a client can still
-    /// write the items, because coordinators check and index each value.
-    pub fn hide_composite_indexes(&mut self) {
-        let mut hidden = BTreeSet::new();
-        for table in &mut self.tables {
-            let composite = table.indexes().iter().filter(|index| index.definition.is_composite());
-            let ids: Vec<TableId> = composite.map(|index| index.id).collect();
-            if let Some(tracking) = table.tracking.as_mut().filter(|_| !ids.is_empty()) {
-                Arc::make_mut(tracking).indexes.retain(|index| !ids.contains(&index.id));
-            }
-            hidden.extend(ids);
-        }
-        self.tables.retain(|table| !hidden.contains(&table.id));
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Restore {
     pub at: WallTime,
     /// The epoch in which the restore began. The writes of this and all later epochs count as after `at`.
     pub began: Epoch,
+    /// The id of the call that has begun the restore.
+    pub call: (u64, u64),
     /// The progress.
     pub state: RestoreState,
 }
@@ -95,6 +97,7 @@ impl ClusterRecord {
         place: usize,
         source: TableId,
         at: Option<WallTime>,
+        call: (u64, u64),
         now: WallTime,
     ) -> Result<(), TrackingError> {
         let found = self.tables.iter().position(|it| it.id == source && !it.is_hidden());
@@ -116,7 +119,7 @@ impl ClusterRecord {
             return Err(TrackingError::Target);
         }
         let (history, began, state) = (history.id, self.epoch, RestoreState::Copying);
-        let restore = Restore { source, source_name, history, at, began, state };
+        let restore = Restore { source, source_name, history, at, began, call, state };
         self.tables[place].restore = Some(Arc::new(restore));
         let tracking = self.tables[found].tracking.as_mut().map(Arc::make_mut);
         let history = tracking.and_then(|it| it.history.as_mut()).expect("it was just seen");

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::feed::lane_partition;
 use quoit_protocol::past::{PastPage, PastPart, RESTORING_CONTEXT, ReadPast};
+use quoit_protocol::schema::SchemaRefusal;
 use quoit_protocol::{ClientResponse, FailureCode, TableChange, WriteId, value_checksum};
 use quoit_ring::tracking::{
     History, Lane, LaneCount, Phase, Restore, RestoreState, TRACKED_VALUE_BYTES_MAX, TrackingChange,
@@ -50,7 +51,11 @@ impl Bank {
         self.calls += 1;
         let (name, options) =
             (format!("restored-{}", self.calls), options(ConflictPolicy::Register));
-        let tracking = vec![TrackingChange::Restore { source: self.table, at: Some(at) }];
+        let tracking = vec![TrackingChange::Restore {
+            source: self.table,
+            at: Some(at),
+            call: (self.calls, 1),
+        }];
         (
             name.clone(),
             TableChange::CreateTracked { name, options, datacenters: Vec::new(), tracking },
@@ -219,6 +224,22 @@ fn a_restore_reads_only_the_batches_after_its_time_and_notices_one_that_has_expi
         panic!("it has begun")
     };
     assert!(failure.message.contains("can be restored to the times from "), "{failure:?}");
+}
+
+#[test]
+fn only_a_repetition_of_its_own_call_accepts_the_table_of_a_restore() {
+    let mut bank = Bank::opened(10).with_history();
+    let now = bank.mark();
+    let (name, mut change) = bank.restoration(now);
+    bank.world.table_by(&name, change.clone());
+    bank.world.change_tables(node(2), change.clone());
+
+    let TableChange::CreateTracked { tracking, .. } = &mut change else { unreachable!() };
+    tracking[0] = TrackingChange::Restore { source: bank.table, at: None, call: (7, 7) };
+    let ClientResponse::Failure(failure) = bank.world.try_change_tables(node(1), change) else {
+        panic!("the table has the values of an earlier time")
+    };
+    assert_eq!(failure.message, SchemaRefusal::Exists.text());
 }
 
 #[test]

@@ -114,6 +114,9 @@ impl NewTable {
     pub(super) fn result_beside(&self, table: &Table) -> ChangeResult {
         match &self.schema {
             Some(schema) => schemas::result_of_creation(table, schema),
+            None if self.tracking.is_restore() && !self.tracking.is_met_by(table) => {
+                schemas::refusal(SchemaRefusal::Exists)
+            }
             None if (table.is_ordered, table.is_bucket(), table.has_volumes)
                 != (self.is_ordered, self.bucket.is_some(), self.has_volumes) =>
             {

@@ -18,6 +18,11 @@ pub(super) struct TrackingRequest {
 }
 
 impl TrackingRequest {
+    /// Whether the request begins a restore.
+    pub(super) fn is_restore(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, TrackingChange::Restore { .. }))
+    }
+
     /// Makes the changes in the next record. `is_new` says that this record creates the table.
     pub(super) fn apply(
         &self,
@@ -54,10 +59,9 @@ impl TrackingRequest {
                 table.history().is_some_and(|history| history.period_ms == *period_ms)
             }
             TrackingChange::DisableHistory => table.history().is_none(),
-            TrackingChange::Restore { source, at } => table
-                .restore
-                .as_ref()
-                .is_some_and(|it| it.source == *source && at.is_none_or(|at| at == it.at)),
+            TrackingChange::Restore { call, .. } => {
+                table.restore.as_ref().is_some_and(|it| it.call == *call)
+            }
             TrackingChange::EndRestore { .. } => table.running_restore().is_none(),
         })
     }
