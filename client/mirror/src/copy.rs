@@ -83,7 +83,7 @@ async fn put(mirror: &Mirror<'_>, items: Vec<Item>) -> Result<(), MirrorError> {
     }
     present.resize(items.len(), false);
     let needed = items.into_iter().zip(present).filter(|(_, is_present)| !is_present);
-    target.write(needed.map(|(item, _)| Write::Put { item }).collect()).await?;
+    target.write(&mirror.definition, needed.map(|(item, _)| Write::Put { item }).collect()).await?;
     mirror.state.borrow_mut().counts.scanned += count;
     Ok(())
 }
@@ -96,7 +96,7 @@ async fn delete_extra(mirror: &Mirror<'_>, items: &[Item]) -> Result<(), MirrorE
         let deletions: Vec<_> =
             extra.map(|(item, _)| Write::Delete { key: definition.key_of(item) }).collect();
         let count = deletions.len() as u64;
-        context.target.write(deletions).await?;
+        context.target.write(definition, deletions).await?;
         mirror.state.borrow_mut().counts.removed += count;
     }
     Ok(())

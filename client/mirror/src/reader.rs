@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
                 None => without_image.push(key),
             }
         }
-        context.target.write(writes).await?;
+        context.target.write(definition, writes).await?;
 
         // The source's present item is at least as new as the record. If it is newer, another record follows.
         for keys in without_image.chunks(BATCH_KEYS_MAX) {
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
                 Some(item) => Write::Put { item },
                 None => Write::Delete { key: key.clone() },
             });
-            context.target.write(writes.collect()).await?;
+            context.target.write(definition, writes.collect()).await?;
         }
 
         lag.borrow_mut().on_record(&self.shard, age(last_time_s));

@@ -142,7 +142,32 @@ impl Table<'_> {
     }
 
     /// Makes all writes, in any order. So no two of them may have the same key.
-    pub(crate) async fn write(&self, writes: Vec<Write>) -> Result<(), MirrorError> {
+    pub(crate) async fn write(
+        &self,
+        definition: &Definition,
+        writes: Vec<Write>,
+    ) -> Result<(), MirrorError> {
+        match self.write_all(&writes).await {
+            Err(error) if error.is("Validation") => {}
+            written => return written,
+        }
+        // The refusal of a batch does not say which item is at fault.
+        for write @ (Write::Put { item } | Write::Delete { key: item }) in &writes {
+            match self.write_all(std::slice::from_ref(write)).await {
+                Err(error) if error.is("Validation") => {
+                    return Err(MirrorError::Refused(format!(
+                        "{error}; the item has the key {}: correct it at the source or, if it does not fit an index, drop \
+                         that index at the target; then run the same command again",
+                        definition.key_of(item).to_json()
+                    )));
+                }
+                written => written?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_all(&self, writes: &[Write]) -> Result<(), MirrorError> {
         stream::iter(batches(writes).into_iter().map(Ok::<_, MirrorError>))
             .try_for_each_concurrent(BATCHES_IN_FLIGHT_MAX, |batch| self.write_batch(batch))
             .await
@@ -163,12 +188,12 @@ impl Table<'_> {
     }
 }
 
-fn batches(writes: Vec<Write>) -> Vec<Vec<Box<RawValue>>> {
+fn batches(writes: &[Write]) -> Vec<Vec<Box<RawValue>>> {
     let mut batches = Vec::new();
     let mut batch = Vec::new();
     let mut batch_bytes = 0;
     for write in writes {
-        let text = to_raw_value(&write).expect("all keys of maps are strings");
+        let text = to_raw_value(write).expect("all keys of maps are strings");
         batch_bytes += text.get().len();
         batch.push(text);
         if batch.len() == BATCH_WRITES_MAX || batch_bytes >= BATCH_BYTES_FULL {

@@ -26,6 +26,18 @@ async fn a_target_with_other_data_keys_or_expiry_is_refused_before_any_change() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_item_that_the_target_refuses_is_named_in_the_copy_and_in_the_stream() {
+    let pair = Pair::new(30);
+    for id in ["old", "new"] {
+        pair.source.world().put(item(id, 1));
+        pair.target.world().unfit = Some(id.to_owned());
+        pair.is_refused("", &format!(r#"the item has the key {{"id":{{"S":"{id}"}}}}"#)).await;
+        pair.target.world().unfit = None;
+        pair.converges("").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_continues_says_that_it_does_not_copy_again() {
     let pair = Pair::new(3);
     pair.converges("").await;

@@ -207,6 +207,9 @@ fn batch_write(world: &mut World, writes: &[Value]) -> Reply {
     let keys = writes
         .iter()
         .map(|it| it.pointer("/PutRequest/Item").unwrap_or(&it["DeleteRequest"]["Key"]));
+    if keys.clone().any(|key| Some(id_of(key)) == world.unfit) {
+        return Err("ValidationException");
+    }
     let (done, left) = writes.split_at(capacity(world, keys, 25)?);
     for write in done {
         match write.pointer("/PutRequest/Item") {

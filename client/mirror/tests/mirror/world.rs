@@ -29,6 +29,8 @@ pub(crate) struct World {
     pub(crate) iterator_epoch: u32,
     /// Maximum number of keys or writes of a batch that are processed.
     pub(crate) batch_capacity: Option<usize>,
+    /// The `id` of an item that does not fit the table.
+    pub(crate) unfit: Option<String>,
     /// The operations that were carried out, with their inputs.
     pub(crate) calls: Vec<(String, Value)>,
 }
