@@ -12,7 +12,7 @@ use crate::{Client, NewKind, NewTable, TableChangeError};
 impl NewTable {
     /// A table that the nodes fill with the values that `source` had at a time, or at the latest possible one.
     ///
-    /// It has the kind, the replicas and the indexes of the source. It has no feed and no point-in-time recovery, and its values
+    /// It has the kind, the replicas, the indexes and the DynamoDB settings of the source. It has no feed and no point-in-time recovery, and its values
     /// do not expire.
     pub fn restored(name: &str, source: &Table, at: Option<WallTime>) -> Self {
         let options = TableOptions {
@@ -23,7 +23,9 @@ impl NewTable {
         let mut table =
             Self::like(name, source, options).in_datacenters(source.datacenters.clone());
         if let NewKind::Items { schema, .. } = &mut table.kind {
+            let settings = std::mem::take(&mut schema.settings);
             **schema = crate::TableSchema::new(name, schema.keys.clone());
+            schema.settings = settings;
         }
         let indexes = source
             .indexes()

@@ -75,11 +75,19 @@ pub(super) async fn brings_back_the_items_of_a_point_in_time(sdk: &Sdk<'_>) {
     })
     .await;
 
+    // The command keeps what only the API shows.
+    sdk.nodes.run(&["restore", "--table", TABLE, "--at", "now", "--into", "ledger-now"]);
+    let source = sdk.done("DescribeTable", name.clone()).await;
+    let copy = sdk.done("DescribeTable", json!({ "TableName": "ledger-now" })).await;
+    for member in ["CreationDateTime", "BillingModeSummary"] {
+        assert_eq!(copy["Table"][member], source["Table"][member]);
+    }
+
     let off = sdk
         .done("UpdateContinuousBackups", recovery(json!({ "PointInTimeRecoveryEnabled": false })))
         .await;
     assert_eq!(of(&off), json!({ "PointInTimeRecoveryStatus": "DISABLED" }));
-    for table in [TABLE, "ledger-before"] {
+    for table in [TABLE, "ledger-before", "ledger-now"] {
         sdk.done("DeleteTable", json!({ "TableName": table })).await;
     }
 }
