@@ -117,6 +117,8 @@ impl DevError {
 /// # Errors
 /// See [`DevError`].
 pub fn run(options: DevOptions, prints_json: bool) -> Result<(), DevError> {
+    // Each thread would take a page of 2 MiB, and use little of it.
+    crate::memory::use_small_pages();
     let s3_port = options.s3_port()?;
     let is_temporary = options.directory.is_none();
     let folder = Folder::open(options.directory)?;

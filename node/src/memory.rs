@@ -36,10 +36,15 @@ fn is_small(limit_bytes: Option<u64>) -> bool {
 /// while any part of it is in use. Under load, the unused parts add up to about 70 MiB.
 pub(crate) fn fit_pages_to(limit_bytes: Option<u64>) {
     if is_small(limit_bytes) {
-        #[cfg(target_os = "linux")]
-        if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-            tracing::warn!(%error, "cannot turn huge pages off; the node may exceed limits.memory_mib");
-        }
+        use_small_pages();
+    }
+}
+
+/// Turns transparent huge pages off for this process.
+pub(crate) fn use_small_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(%error, "cannot turn huge pages off; the node may exceed limits.memory_mib");
     }
 }
 

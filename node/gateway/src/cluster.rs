@@ -34,6 +34,9 @@ struct ClusterAccess {
     recorded: Vec<Member>,
     /// The version of that record.
     epoch: Epoch,
+    /// Notified when the node begins to follow a record. An attempt to connect from before that may wait for a second, because its
+    /// first packet has found no socket, or because the node had no record.
+    has_record: Arc<Notify>,
     /// The peer protocol that this record requires of all members. The records of clients do not have it.
     required_protocol: u16,
     /// Whether that record has tables that need a worker.
@@ -78,6 +81,7 @@ impl ClusterClient {
         }
         let asked = Arc::clone(&wanted);
         let latest_access = access.clone();
+        let has_record = Arc::clone(&access.borrow().has_record);
         tokio::spawn(async move {
             tokio::select! {
                 () = asked.notified() => {}
@@ -88,6 +92,7 @@ impl ClusterClient {
                 let connected = tokio::select! {
                     connected = connect(access.clone()) => connected,
                     Ok(()) = access.changed() => continue,
+                    () = has_record.notified() => continue,
                     _ = stop.wait_for(|stopping| *stopping) => break,
                 };
                 // Requests in progress have a clone of the old client, whose connections close after the last of
@@ -196,6 +201,9 @@ impl GatewayIdentity {
     /// An idle client does not notice a new record by itself.
     pub fn set_epoch(&self, epoch: Epoch, required_protocol: u16, needs_workers: bool) {
         self.0.send_if_modified(|access| {
+            if access.epoch == Epoch(0) && epoch > Epoch(0) {
+                access.has_record.notify_waiters();
+            }
             access.epoch = epoch;
             access.required_protocol = required_protocol;
             access.needs_workers = needs_workers;
@@ -217,6 +225,7 @@ impl ClusterAccess {
             settings,
             recorded: Vec::new(),
             epoch: Epoch(0),
+            has_record: Arc::default(),
             required_protocol: 0,
             needs_workers: false,
             revoked,

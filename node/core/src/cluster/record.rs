@@ -156,9 +156,10 @@ impl<O: Clone> RecordConsensus<O> {
         now: Instant,
     ) -> Self {
         // In a new cluster, every member proposes the first record. Members with lower ids start earlier, so that their
-        // proposals seldom compete.
+        // proposals seldom compete. A single member need not wait.
         let rank = genesis.members.iter().take_while(|member| member.id < node).count() as u64;
-        let first_try = now.plus_ms(100 + 400 * rank + random.below(100));
+        let pause_ms = 100 + 400 * rank + random.below(100);
+        let first_try = now.plus_ms(if genesis.members.len() == 1 { 0 } else { pause_ms });
         let current_hash = state.record.as_ref().map_or(0, record_hash);
         let has_registers = state.record.as_ref().is_some_and(ClusterRecord::has_registers);
         Self {

@@ -50,6 +50,11 @@ impl<O: Clone> RecordConsensus<O> {
     /// Proposes the first record of the cluster, with a random ring key. If the initial members are in several
     /// datacenters, these count separately.
     pub(super) fn propose_first(&mut self, now: Instant, effects: &mut Effects) {
+        // A single member would drop its own request while it may not vote, and would wait for a whole try.
+        if self.genesis.members.len() == 1 && self.votes_as.is_none() {
+            self.propose_at = Some(now.plus_ms(5));
+            return;
+        }
         let Some(version) = self.first_version else {
             self.propose_at = Some(now.plus_ms(20 + self.random.below(BACK_OFF_MS)));
             return;
