@@ -22,7 +22,7 @@ pub(crate) mod objects;
 mod profile;
 mod swarm;
 mod tracking;
-mod transactions;
+pub(crate) mod transactions;
 mod volumes;
 mod wide;
 

@@ -259,7 +259,7 @@ fn draw_keys(schedule: &Schedule, random: &mut Random) -> Vec<(Tracked, u32)> {
 }
 
 /// The greatest error that a wall clock of a run may have, in milliseconds.
-pub(super) fn clock_error_ms(schedule: &Schedule) -> u64 {
+pub(crate) fn clock_error_ms(schedule: &Schedule) -> u64 {
     let jumps = schedule.faults.iter().filter_map(|planned| match planned.fault {
         Fault::JumpClock { by_ms, .. } | Fault::StrobeClock { by_ms, .. } => {
             Some(by_ms.unsigned_abs())

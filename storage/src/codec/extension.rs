@@ -2,7 +2,8 @@
 //! the same, or a byte 2, x and the times of a history. So tables without a history have no further byte.
 //!
 //! ```text
-//! extension: dated (dot, u64 change; time: u64 cut) | without this stamp: u64 floor | optional u64 due time | rows
+//! extension: if a transaction has left it: byte 3, u64 read until
+//!            | dated (dot, u64 change; time: u64 cut) | without this stamp: u64 floor | optional u64 due time | rows
 //!            | u16 number of events, then each, ascending by id | optional intent
 //! event:     dot of the ballot | u16 position | u64 epoch | u64 time | u8 cause (0: put, 1: delete, 2: expire, 3: refresh)
 //!            | dot of the stamp | dated (old value; times: u64 from, u64 until)
@@ -29,6 +30,8 @@ const CAUSES: [EventCause; 4] =
 
 /// The first byte of a part that has times.
 const DATED: u8 = 2;
+/// The first byte of an extension that begins with [`Extension::read_until`].
+const READ: u8 = 3;
 
 /// Where an encoding goes: into a buffer, or into a count of its bytes.
 trait Sink: Sized {
@@ -108,6 +111,10 @@ trait Sink: Sized {
     }
 
     fn extension(&mut self, extension: &Extension) {
+        if extension.read_until.0 > 0 {
+            self.put(&[READ]);
+            self.number(extension.read_until.0);
+        }
         let cut = Some(extension.cut).filter(|cut| cut.0 > 0);
         self.dated(extension.stamp, cut.as_slice(), |out, stamp| {
             out.dot(stamp.dot);
@@ -148,6 +155,11 @@ pub(super) fn encode_into(extension: &Extension, out: &mut BytesMut) {
 }
 
 pub(super) fn decode(input: &mut Bytes) -> Option<Extension> {
+    let mut read_until = WallTime(0);
+    if input.first() == Some(&READ) {
+        input.advance(1);
+        read_until = WallTime(number(input).filter(|time| *time > 0)?);
+    }
     let stamp = dated(input, |it, is_dated| {
         let stamp = Stamp { dot: dot(it)?, change: ChangeName(number(it)?) };
         Some((stamp, WallTime(if is_dated { number(it).filter(|cut| *cut > 0)? } else { 0 })))
@@ -159,7 +171,16 @@ pub(super) fn decode(input: &mut Bytes) -> Option<Extension> {
     let outbox: Vec<OutboxEvent> = (0..count).map(|_| event(input)).collect::<Option<_>>()?;
     let intent = optional(input, intent)?.map(Box::new);
     let is_in_order = outbox.is_sorted_by(|a, b| a.id < b.id);
-    is_in_order.then_some(Extension { stamp, absent_under, cut, due, rows, outbox, intent })
+    is_in_order.then_some(Extension {
+        stamp,
+        absent_under,
+        cut,
+        read_until,
+        due,
+        rows,
+        outbox,
+        intent,
+    })
 }
 
 fn intent(input: &mut Bytes) -> Option<Intent> {
@@ -316,7 +337,17 @@ pub(super) mod tests {
             let absent_under = HybridTime(if stamp.is_none() { floor } else { 0 });
             let cut = WallTime(if stamp.is_some() && floor % 2 == 1 { floor } else { 0 });
             outbox.sort_by_key(|event| event.id);
-            Extension { stamp, absent_under, cut, due: due.map(HybridTime), rows, outbox, intent }
+            let read_until = WallTime(if floor % 3 == 1 { floor } else { 0 });
+            Extension {
+                stamp,
+                absent_under,
+                cut,
+                read_until,
+                due: due.map(HybridTime),
+                rows,
+                outbox,
+                intent,
+            }
         })
     }
 

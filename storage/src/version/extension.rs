@@ -19,6 +19,8 @@ pub struct Extension {
     pub absent_under: HybridTime,
     /// The cut time of the write that the key holds (section 30 of the design); zero unless the table had a history then.
     pub cut: WallTime,
+    /// The latest cut time of the transactions that have only read the key since that write; zero if there is none.
+    pub read_until: WallTime,
     /// From this time on the state needs work: it has events or an intent, or its value has expired. Such a state is never
     /// garbage-collected.
     pub due: Option<HybridTime>,

@@ -5,7 +5,7 @@ use std::hash::Hasher;
 use quoit_protocol::edit::EditKey;
 use quoit_protocol::transaction::{Step, Transact, Work};
 use quoit_protocol::{Failure, FailureCode, Key};
-use quoit_ring::{ClusterRecord, ConflictPolicy};
+use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 use siphasher::sip::SipHasher13;
 
 use super::items::{check_task, edit_task};
@@ -110,12 +110,12 @@ pub(super) fn round_task(
     let (time, task) = match task {
         TransactionTask::Prepare(prepare) => return prepare_task(*prepare, key, routed, turn),
         TransactionTask::Release { try_id, committed, cut } => {
-            // Also for a key that was only read: its next write must not count as earlier than the transaction.
-            turn.outbox.clock.observe(cut.unwrap_or_default());
+            // No state has a cut time after its ballot.
+            turn.outbox.clock.observe(HybridTime::at(cut.unwrap_or_default()));
             return Ok(RegisterTask::Release {
                 try_id: try_id.into(),
                 committed: committed.map(Into::into),
-                cut: cut.map(|cut| cut.wall()),
+                cut,
             });
         }
         TransactionTask::Commit { try_id, begun, value } => {

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use quoit_protocol::transaction::STEPS_MAX;
 use quoit_protocol::{Key, decode};
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::{TableId, WallTime};
 use quoit_storage::version::{Content, DecisionKey, Dot, Intent, Version};
 use serde::{Deserialize, Serialize};
 
@@ -23,9 +23,9 @@ pub struct Decision {
     pub request_hash: u64,
     /// The keys with the dots of their intents. Empty once all are released: then the decision is **finished**.
     pub intents: Vec<(TableId, Key, WireDot)>,
-    /// If a table of the transaction has a history: the cut time of all its writes. No prepare had a later ballot.
+    /// If a table of the transaction has a history: the cut time of all its writes. It is the latest one of the prepares.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cut: Option<HybridTime>,
+    pub cut: Option<WallTime>,
 }
 
 impl Decision {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::transaction::{StepResult, Work};
-use quoit_ring::{HybridTime, NodeId, TableId};
+use quoit_ring::{HybridTime, NodeId, TableId, WallTime};
 use quoit_storage::version::{DecisionKey, Try};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub enum TransactionTask {
         committed: Option<WireDot>,
         /// [`Decision::cut`](crate::messages::decision::Decision::cut) of the committed try. Since peer protocol 8.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        cut: Option<HybridTime>,
+        cut: Option<WallTime>,
     },
     /// Write this value to the decision if the try is open, and close the try otherwise.
     Commit {
@@ -67,12 +67,12 @@ pub struct WireTry {
 /// What the answer to a [`TransactionTask`] says beside a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
-    /// The result of a prepare, and the dot of its intent if the step is possible. Last, since peer protocol 8: whether the
-    /// key's table has a history, so that the transaction needs a cut time.
+    /// The result of a prepare, and the dot of its intent if the step is possible. Last, since peer protocol 8: if the
+    /// key's table has a history, the least cut time that the transaction may have.
     Step(
         StepResult,
         Option<WireDot>,
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")] bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")] Option<WallTime>,
     ),
     /// The decision has no value, and does not tell whether it has had one since the call was begun. The call cannot commit any more.
     Forgotten {

@@ -16,7 +16,7 @@ use quoit_protocol::transaction::{
     Step, StepResult, StepVerdict, TRANSACTION_BYTES_MAX, Transacted, TransactionVerdict,
 };
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Key};
-use quoit_ring::{HybridTime, Table, TableId};
+use quoit_ring::{HybridTime, Table, TableId, WallTime};
 use quoit_storage::version::{DecisionKey, Try};
 
 use super::Ticket;
@@ -111,15 +111,13 @@ pub(super) struct Call {
 struct Found {
     result: StepResult,
     intent: Option<WireDot>,
-    /// The time of the ballot under which the intent was decided, or a later one.
-    time: HybridTime,
-    /// Whether the key's table has a history.
-    needs_cut: bool,
+    /// If the key's table has a history: the least cut time that the transaction may have.
+    cut: Option<WallTime>,
 }
 
 impl Found {
     fn without_intent(result: StepResult) -> Self {
-        Self { result, intent: None, time: HybridTime::ZERO, needs_cut: false }
+        Self { result, intent: None, cut: None }
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_protocol::transaction::IDEMPOTENCY_MS;
 use quoit_protocol::{ClientResponse, FailureCode, Key};
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::{HybridTime, TableId, WallTime};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{DecisionKey, Dot, Try};
 
@@ -61,7 +61,7 @@ struct Ending {
     /// The keys to release.
     keys: Vec<HeldKey>,
     /// [`Decision::cut`], once the try is known to be committed.
-    cut: Option<HybridTime>,
+    cut: Option<WallTime>,
     /// The stamp of the decision and its finished value, if this ending releases all keys of a committed try.
     finished: Option<(WireDot, Decision)>,
     cause: Option<Cause>,

@@ -151,7 +151,7 @@ fn a_transaction_is_whole_at_a_time_between_its_releases() {
     let mut bank = Bank::opened(2).with_history();
     let before = bank.mark();
     let mut it = bank.prepared(8_000);
-    it.cut = Some(bank.latest_time());
+    it.cut = Some(bank.latest_time().wall());
     assert!(bank.commit(&it));
     bank.release(&it, "a");
     let between = bank.mark();
@@ -168,7 +168,7 @@ fn the_next_write_of_a_key_that_a_transaction_has_read_counts_as_later() {
     bank.prepare(&mut it, bank.put("b", "new"));
     // The coordinator of a third key had a clock that was ahead.
     let cut = bank.latest_time().plus_ms(2_000);
-    it.cut = Some(cut);
+    it.cut = Some(cut.wall());
     assert!(bank.commit(&it));
     bank.release(&it, "a");
     bank.write("a", "later");
@@ -176,6 +176,29 @@ fn the_next_write_of_a_key_that_a_transaction_has_read_counts_as_later() {
     bank.world.run_ms(3_000);
     assert_eq!(bank.past(WallTime(cut.wall().0 - 1)), ["old", "old"]);
     assert_eq!(bank.past(cut.plus_ms(500).wall()), ["later", "new"]);
+}
+
+#[test]
+fn writes_keep_their_times_while_a_restart_has_put_the_ballots_ahead() {
+    let mut bank = Bank::opened(11).with_history();
+    let before = bank.mark();
+    let began_us = bank.world.time_us();
+    let now = |bank: &mut Bank| {
+        bank.world.run_ms(100);
+        let passed_ms = (bank.world.time_us() - began_us) / 1_000;
+        bank.world.run_ms(100);
+        WallTime(before.0 + 300 + passed_ms)
+    };
+    bank.world.ids().into_iter().for_each(|id| bank.world.restart(id, false));
+    bank.world.run_ms(1_000);
+    bank.write("a", "first");
+    let first = now(&mut bank);
+    bank.run(node(2), vec![bank.put("a", "second"), bank.put("b", "second")]);
+    let second = now(&mut bank);
+    bank.write("b", "third");
+    assert!(bank.latest_time().wall().0 > second.0 + 1_000, "the ballots are ahead");
+    assert_eq!(bank.past(first), ["first", "old"]);
+    assert_eq!(bank.past(second), ["second", "second"]);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //! them. Meanwhile a feed comes and goes.
 //!
 //! Invariant 69: a restored table has a prefix of each key's writes, with whole transactions and all that these have read. A write
-//! outside of transactions is in it exactly if the time of its dot is not after the point in time.
+//! outside of transactions is in it exactly if its cut time is not after the point in time. That is the time of its dot, unless the dot
+//! is far ahead of the clocks.
 //!
 //! | keys | contents |
 //! |---|---|
@@ -20,6 +21,7 @@ use quoit_client::tracking::{Awaited, FeedOptions, History, LaneCount, TrackingC
 use quoit_client::{Context, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
 
 use super::{Outcome, Program};
+use crate::plan::transactions::clock_error_ms;
 
 pub(super) const TABLE: &str = "bank";
 const DAY: &str = "day";
@@ -27,6 +29,8 @@ const ACCOUNTS: u64 = 6;
 const NOTES: [&str; 3] = ["note/0", "note/1", "note/2"];
 /// Number of restores during the load, and after it.
 const RESTORES: usize = 3;
+/// A dot that is no further ahead of all clocks is the cut time of its write, in milliseconds.
+const TIMELY_MS: u64 = 200;
 
 /// What the program has done.
 #[derive(Default)]
@@ -46,8 +50,8 @@ struct Write {
     /// `None` deletes the key.
     value: Option<String>,
     expires: bool,
-    /// The time of the dot; `None` if the outcome is unknown.
-    time: Option<WallTime>,
+    /// The least and the greatest cut time that the write may have; `None` if the outcome is unknown.
+    times: Option<(WallTime, WallTime)>,
 }
 
 /// The table. In every second run, it gets its history only during the load.
@@ -140,6 +144,7 @@ async fn transfer(program: &Program, books: &RefCell<Books>) {
 /// Writes ascending numbers to a key, one after the other.
 async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pause_ms_max: u64) {
     let Program { table, link, .. } = program;
+    let spread_ms = link.look(|world, _| 2 * clock_error_ms(&world.schedule) + 50).await;
     for number in 1.. {
         if !program.goes_on(pause_ms_max).await {
             return;
@@ -151,6 +156,7 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
         } else {
             table.clone()
         };
+        let slowest = WallTime(link.wall().0.saturating_sub(spread_ms));
         let outcome = match &value {
             Some(value) => table.replace(key, value.clone()).await,
             None => table.delete(key, &Context::none()).await,
@@ -159,9 +165,10 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
             continue;
         }
         let time = outcome.ok().map(|written| written.dot.time.wall());
+        let times = time.map(|it| (if it.0 <= slowest.0 + TIMELY_MS { it } else { slowest }, it));
         let books = &mut *books.borrow_mut();
-        books.writes.entry(key).or_default().push(Write { value, expires, time });
-        books.moments.extend(time);
+        books.writes.entry(key).or_default().push(Write { value, expires, times });
+        books.moments.extend(time.map(|it| it.min(link.wall())));
     }
 }
 
@@ -206,8 +213,10 @@ impl Books {
     /// What is wrong with the values of a table that was restored to this time.
     fn fault_in(&self, values: &BTreeMap<String, String>, at: WallTime) -> Option<String> {
         for (key, writes) in &self.writes {
-            let last = writes.iter().rfind(|it| it.time.is_some_and(|time| time <= at));
-            let mut possible = writes.iter().filter(|it| it.time.is_none()).chain(last);
+            let last = writes.iter().rfind(|it| it.times.is_some_and(|(_, most)| most <= at));
+            let is_open =
+                |it: &&Write| it.times.is_none_or(|(least, most)| least <= at && at < most);
+            let mut possible = writes.iter().filter(is_open).chain(last);
             let value = values.get(*key);
             let fits = |it: &Write| it.value.as_ref() == value || (it.expires && value.is_none());
             if !possible.any(fits) && (last.is_some() || value.is_some()) {
@@ -248,7 +257,7 @@ impl Books {
     fn is_before(&self, one: u64, other: u64) -> bool {
         let is_acknowledged = |day: u64| {
             let mut writes = self.writes.get(DAY).into_iter().flatten();
-            day == 0 || writes.any(|it| it.value == Some(day.to_string()) && it.time.is_some())
+            day == 0 || writes.any(|it| it.value == Some(day.to_string()) && it.times.is_some())
         };
         one < other && is_acknowledged(one)
     }

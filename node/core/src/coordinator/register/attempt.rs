@@ -77,7 +77,7 @@ impl RegisterOperation {
             return Progress::Continue;
         }
         if let Some(history) = tables.and_then(|(_, table)| table.history()) {
-            // A restore may have read the key already, so no further write may count as part of its past.
+            // The cut times of this round are after this time, and never after its ballot.
             turn.outbox.clock.observe(HybridTime::at(history.closed).plus_ms(1));
         }
         // A replica promises each ballot only once, so each attempt needs a new ballot.

@@ -62,9 +62,7 @@ impl Call {
         let steps = self.parts.steps.iter().zip(self.found.iter().flatten());
         let intents =
             steps.filter_map(|(step, found)| Some((step.table, step.key.clone(), found.intent?)));
-        let found = self.found.iter().flatten();
-        let cut =
-            found.clone().map(|it| it.time).max().filter(|_| found.clone().any(|it| it.needs_cut));
+        let cut = self.found.iter().flatten().filter_map(|found| found.cut).max();
         let request_hash = self.parts.request_hash;
         let decision = Decision { try_id, request_hash, intents: intents.collect(), cut };
         (self.commits, self.open_commits) = (self.commits + 1, self.open_commits + 1);

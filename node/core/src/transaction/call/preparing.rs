@@ -95,10 +95,10 @@ impl Call {
         around: &mut Surroundings<'_, '_>,
     ) -> Progress {
         match done.finding.map(|finding| *finding) {
-            Some(Finding::Step(result, intent, needs_cut))
+            Some(Finding::Step(result, intent, cut))
                 if intent.is_some() || result.verdict != StepVerdict::Fine =>
             {
-                self.on_found(place, Found { result, intent, time: done.time, needs_cut }, around)
+                self.on_found(place, Found { result, intent, cut }, around)
             }
             _ => self.on_unprepared(place, faulty_answer(), around),
         }

@@ -42,7 +42,7 @@ fn findings() -> [(Finding, &'static [u8]); 2] {
         StepResult { sum: Some(3), context: Bytes::from_static(b"c"), ..StepResult::default() };
     [
         (
-            Finding::Step(result, Some(INTENT), false),
+            Finding::Step(result, Some(INTENT), None),
             b"\x81\xa4Step\x92\x95\xa4Fine\xc0\x03\xc4\x01c\x00\x92\x06\x07",
         ),
         (Finding::Forgotten { is_retried: true }, b"\x81\xa9Forgotten\x91\xc3"),

@@ -21,7 +21,7 @@ pub struct ScriptedTry {
     /// How long others wait for the next intents.
     pub patience_ms: u32,
     /// The cut time that the commit and the releases name.
-    pub cut: Option<HybridTime>,
+    pub cut: Option<quoit_ring::WallTime>,
     /// The intents that were placed.
     intents: Vec<(TableId, Key, WireDot)>,
 }

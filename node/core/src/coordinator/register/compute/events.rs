@@ -122,7 +122,7 @@ impl Computed {
             EventCause::Expire,
             Stamp { dot, change: ChangeName::of_dot(dot) },
             Vec::new(),
-            basis.cut(),
+            self.cut(basis),
             basis,
         );
         (self.version, self.value, self.item) =
@@ -146,7 +146,7 @@ impl Computed {
             EventCause::Put,
             Stamp { dot, change: ChangeName::of_dot(dot) },
             rows,
-            basis.cut(),
+            self.cut(basis),
             basis,
         );
         (self.version, self.is_due) = (Some(renewed), true);
@@ -193,7 +193,7 @@ impl Computed {
             if value.is_some() { EventCause::Put } else { EventCause::Delete },
             stamp,
             rows,
-            basis.cut(),
+            self.cut(basis),
             basis,
         );
         match (&mut self.extension, basis.bookkeeping) {
@@ -275,7 +275,7 @@ impl Computed {
         cause: EventCause,
         stamp: Stamp,
         rows: Vec<IndexRow>,
-        cut: WallTime,
+        cut: Option<WallTime>,
         basis: &Basis<'_>,
     ) {
         if self.extension.is_none() {
@@ -285,8 +285,11 @@ impl Computed {
         let Some(extension) = &mut self.extension else { return };
         (extension.stamp, extension.absent_under) = (Some(stamp), HybridTime::ZERO);
         let rows = std::mem::replace(&mut extension.rows, rows);
-        let until = if basis.has_history() { cut.max(extension.cut) } else { WallTime(0) };
+        // A transaction without a cut time was prepared before the history began, and counts as older.
+        let until =
+            basis.history().map_or(WallTime(0), |_| cut.unwrap_or_default().max(extension.cut));
         let from = std::mem::replace(&mut extension.cut, until);
+        extension.read_until = WallTime(0);
         // A value is gone from its expiry on, however late a round deletes it.
         let expired =
             old.as_ref().and_then(|old| old.expires).filter(|_| cause == EventCause::Expire);

@@ -72,7 +72,7 @@ impl Computed {
             finding: Some(Box::new(Finding::Step(
                 result,
                 intent.map(|it| it.dot.into()),
-                basis.has_history(),
+                self.cut(basis),
             ))),
             ..Outcome::of(Verdict::Done)
         })
@@ -90,8 +90,12 @@ impl Computed {
         if let Some(intent) = extension.and_then(|it| it.intent.take_if(|it| it.owner.id == try_id))
         {
             if let Some(write) = intent.write.filter(|_| committed == Some(intent.dot)) {
-                // A transaction without a cut time was prepared before the history began, and counts as older.
-                self.apply(intent.dot, write, cut.unwrap_or_default(), basis);
+                self.apply(intent.dot, write, cut, basis);
+            } else if let Some((extension, cut)) = self.extension.as_mut().zip(cut)
+                && basis.history().is_some()
+            {
+                // The next write of a key that was only read must not count as earlier than the transaction.
+                extension.read_until = extension.read_until.max(cut);
             }
             self.is_due = true;
             self.expire(basis);
@@ -145,7 +149,7 @@ impl Computed {
 
     /// Stores the write of a committed intent. Nothing may refuse it: the prepare has checked the outbox, and an index that came later
     /// treats the value as an existing one.
-    fn apply(&mut self, dot: Dot, write: IntendedWrite, cut: WallTime, basis: &Basis<'_>) {
+    fn apply(&mut self, dot: Dot, write: IntendedWrite, cut: Option<WallTime>, basis: &Basis<'_>) {
         let bytes: Option<&Bytes> = write.value.as_ref().map(|(bytes, _)| bytes);
         let cause = if bytes.is_some() { EventCause::Put } else { EventCause::Delete };
         let rows = basis.rows_of(bytes).flatten().collect();

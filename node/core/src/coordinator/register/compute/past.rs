@@ -1,25 +1,39 @@
 //! The part of a round in the history of a table: cut times, and reads of the past (section 30 of the design).
 
 use quoit_protocol::Sibling;
+use quoit_ring::tracking::History;
 use quoit_ring::{HybridTime, WallTime};
 
 use super::{Basis, Bookkeeping, Computed, Outcome, ValueMissing, Verdict};
 use crate::coordinator::past::{Past, past_of};
 
-impl Basis<'_> {
-    /// Whether the writes of this round get cut times.
-    pub(super) fn has_history(&self) -> bool {
-        let Bookkeeping::Events { table, epoch, .. } = self.bookkeeping else { return false };
-        table.history().is_some_and(|history| history.applies_to(epoch))
-    }
+/// How far a ballot may be ahead of the corrected clock and still be a cut time, in milliseconds. Clocks differ by less. After a
+/// restart or a change of coordinators, ballots are up to 10 s ahead, and a restore would miss the writes of these seconds.
+const LEAD_MS_MAX: u64 = 250;
 
-    /// The cut time of a write that belongs to no transaction. Ballots grow along the line of a key, which clocks need not.
-    pub(super) fn cut(&self) -> WallTime {
-        self.ballot.time.wall()
+impl Basis<'_> {
+    /// The history, if the writes of this round get cut times.
+    pub(super) fn history(&self) -> Option<&History> {
+        let Bookkeeping::Events { table, epoch, .. } = self.bookkeeping else { return None };
+        table.history().filter(|history| history.applies_to(epoch))
     }
 }
 
 impl Computed {
+    /// The cut time of a write that belongs to no transaction, and the least one of a transaction that has this key; `None` without
+    /// a history. It is never after the ballot.
+    pub(super) fn cut(&self, basis: &Basis<'_>) -> Option<WallTime> {
+        let history = basis.history()?;
+        // Unlike clocks, ballots keep the order of a client's writes to different keys.
+        let is_timely = basis.ballot.time <= basis.judged_at.plus_ms(LEAD_MS_MAX);
+        let time = if is_timely { basis.ballot.time } else { basis.judged_at };
+        // Clocks can go back. The floor stands for the states of this key that were garbage-collected.
+        let of_key = self.extension.as_ref().map(|it| it.cut.max(it.read_until));
+        let earlier = basis.floor.wall().max(of_key.unwrap_or_default());
+        // A restore may have read the key already, so no further write may count as part of its past.
+        Some(time.wall().max(earlier).max(WallTime(history.closed.0 + 1)))
+    }
+
     /// The outcome of a read of the value that the key had at a point in time.
     pub(super) fn report_past(&self, at: WallTime) -> Result<Outcome, ValueMissing> {
         let extension = self.extension.as_deref();
