@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, Names, NodeId};
 
 use crate::command;
 use crate::text::names_text;
@@ -28,15 +28,17 @@ pub fn certificate_advice() -> String {
     )
 }
 
-/// Returns advice on how to start these members again.
-pub(crate) fn start_advice(nodes: &[NodeId], record: &ClusterRecord) -> String {
+/// Returns advice on how to start these members again. The record that clients get lacks the `names`.
+pub(crate) fn start_advice(nodes: &[NodeId], names: &Names, record: &ClusterRecord) -> String {
     // Neither `quoit up` nor the numbered units of systemd start a node that has a name.
-    if nodes.iter().any(|node| record.names().name_of(*node).is_some()) {
+    if nodes.iter().any(|node| names.name_of(*node).is_some()) {
         let label = |node: &NodeId| {
-            record.names().name_of(*node).map_or_else(|| node.to_string(), ToString::to_string)
+            names.name_of(*node).map_or_else(|| node.to_string(), ToString::to_string)
         };
         let labels = names_text(&nodes.iter().map(label).collect::<Vec<_>>());
-        return advice_with(nodes, &format!(" (the container or the service of {labels})"));
+        let how = format!(" (`systemctl start quoit` on the host, or the container, of {labels})");
+        return advice_with(nodes, &how)
+            + "; in place of a lost host, start an empty node with the same name";
     }
     start_advice_in(UP_DIRECTORY.get().map(PathBuf::as_path), nodes, record.layout.is_some())
 }
@@ -139,14 +141,5 @@ mod tests {
             "{by_systemd}"
         );
         assert!(by_systemd.contains("or with the command that started it;"), "{by_systemd}");
-    }
-
-    #[test]
-    fn advice_for_a_node_with_a_name_has_the_name_and_no_unit() {
-        let mut record = crate::sample::record();
-        let naming = quoit_ring::Naming { name: "q-1".parse().ok(), host: None };
-        record.names_mut().set(NodeId(2), naming);
-        let advice = start_advice(&[NodeId(2)], &record);
-        assert!(advice.contains("of q-1)") && !advice.contains("systemctl"), "{advice}");
     }
 }

@@ -120,7 +120,8 @@ impl From<ConnectError> for CommandError {
             {
                 Self::BadInput(format!(
                     "no cluster is known here, for {} does not exist; start one with `{quoit} up`, or \
-                     name the directory of a cluster's client.toml with --client or QUOIT_CLIENT",
+                     name the directory of a cluster's client.toml with --client or QUOIT_CLIENT, or the cluster's \
+                     secret and a node with QUOIT_SECRET_FILE and QUOIT_CONTACT",
                     path.display(),
                     quoit = command::program()
                 ))

@@ -122,7 +122,7 @@ async fn show_progress(client: &Client, table: &str) {
         let (view, _) = ClusterView::ask(client, STATUS_PATIENCE).await;
         let mut jobs = view.jobs().into_iter().map(|(_, job)| job);
         let job = jobs.find(|job| job.job == "restore" && job.table.as_deref() == Some(table));
-        let progress = job.map_or("", |job| match &job.last_error {
+        let progress = job.map_or("no progress is known yet", |job| match &job.last_error {
             Some(error) if job.keeps_failing => error,
             _ => &job.progress,
         });

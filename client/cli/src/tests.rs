@@ -241,6 +241,7 @@ fn a_missing_directory_is_bad_input_that_names_the_file() {
     let begins = "no cluster is known here, for no/such/directory/client.toml does not exist; start \
                   one with `quoit up`";
     assert!(text.starts_with(begins) && text.contains("--client"), "{text}");
+    assert!(text.contains("QUOIT_SECRET_FILE"), "{text}");
 }
 
 /// Imports a file, and exports what was stored in the order that the import recommends. Returns `None` if the

@@ -188,6 +188,11 @@ fn nodes_with_one_secret_become_a_cluster_move_are_wiped_join_and_leave() {
     fs::rename(hosts.path("both"), hosts.path("secret")).expect("ours");
 
     hosts.wipe(&[1]);
+    until("the status says how to start q-1", || {
+        wanted(hosts.run("status"), |it| {
+            it.contains("`systemctl start quoit` on the host, or the container, of q-1")
+        })
+    });
     hosts.start(&[1]);
     hosts.wait_for(1, "/readyz", "ready");
     hosts.read_all(&client);

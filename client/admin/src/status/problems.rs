@@ -223,7 +223,7 @@ impl ClusterView {
             return Problem::of_nodes(nodes, what).remedied(certificate_advice());
         }
         let (is, does, it) = if is_one { ("is", "does", "it") } else { ("are", "do", "them") };
-        let start = start_advice(nodes, &self.record);
+        let start = start_advice(nodes, &self.changes.names, &self.record);
         let reach = format!(
             "if {} just stopped, the others notice within seconds; otherwise check the load of {}, and \
              whether UDP to {} works from this host",
