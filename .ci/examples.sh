@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the examples for `register` tables while each node in turn is killed, and checks that their counts are exact.
 # The example `mirror` is killed too, and its copy must be exact. Then runs the examples for the DynamoDB endpoint, with the real SDKs.
+# At last it runs the examples of the README that need other programs than `quoit`.
 #
 # Usage: .ci/examples.sh [FOLDER]. FOLDER has the program `quoit` and the folder `examples`. Without it, they are built.
 set -euo pipefail
@@ -138,3 +139,11 @@ fi
 [ -z "$java_orders" ] || expect "Orders.java" "$orders" \
     "$(with_sdk java -XX:TieredStopAtLevel=1 -Duser.home="$scratch" -cp "$java_orders" Orders | xargs)"
 [ -z "$go_orders" ] || expect "orders.go" "$orders" "$(with_sdk "$go_orders" | xargs)"
+
+# The README's commands for the suite and the simulator.
+mapfile -t commands < <(sed -n 's,^target/debug/\(quoit-.*\),\1,p' README.md)
+[ "${#commands[@]}" = 2 ]
+for command in "${commands[@]}"; do
+    read -ra words <<<"$command"
+    "$built/${words[0]}" "${words[@]:1}"
+done

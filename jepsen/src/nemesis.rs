@@ -49,7 +49,7 @@ const HOLD_LONG_MS: std::ops::Range<u64> = 11_000..15_000;
 /// Duration of a fault after which all nodes run again already, in milliseconds.
 const HOLD_SHORT_MS: std::ops::Range<u64> = 1_000..3_000;
 /// Minimum age of a disk copy when it is restored. A node may not recognise a copy as older if it is
-/// restored within ten seconds, and the product does not promise that it does (`node/docs/promises.md`).
+/// restored within ten seconds, and the product does not promise that it does (`node/docs/guarantees.md`).
 const COPY_AGE_MIN: Duration = Duration::from_secs(20);
 /// Time that nodes and clients get to notice that other nodes are lost, or that a disk hangs. Requests may fail
 /// meanwhile.

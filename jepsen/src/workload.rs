@@ -251,7 +251,7 @@ impl Workload {
             // Many keys, so that some time passes between two writes of the same key.
             Self::Blind => 300,
             // A node that stands still may receive a change only after another node has made it, and must
-            // recognise it then. The nodes remember some 60 changes of a key (`node/docs/promises.md`). So no
+            // recognise it then. The nodes remember some 60 changes of a key (`node/docs/guarantees.md`). So no
             // key may change much more often than once a second.
             Self::Add | Self::Throttled | Self::DynamodbAdd => 100,
             // The puts of a key follow each other closely, so that they compete.

@@ -3,7 +3,7 @@
 #   docker compose up --detach
 #   docker compose exec node-1 quoit status
 #
-# node/docs/containers.md says how applications connect, and how to add nodes.
+# node/docs/kubernetes.md says how applications connect, and node/docs/internals/containers.md how to add nodes.
 
 name: quoit
 

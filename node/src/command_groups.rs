@@ -2,21 +2,19 @@
 
 use std::fmt::Write;
 
-use clap::{Command, Subcommand};
+use clap::Command;
 
-/// The headings of `quoit help`, each with its commands. A test requires that each visible command is in one group.
-pub const GROUPS: [(&str, &[&str]); 9] = [
-    ("Run nodes", &["up", "dev", "serve", "init", "ready", "reload"]),
+/// The headings of `quoit help`, each with the paths of its commands. A test requires that each visible command is in one group.
+pub const GROUPS: [(&str, &[&str]); 10] = [
     (
-        "Read and write",
-        &[
-            "tables", "put", "get", "delete", "add", "edit", "transact", "scan", "keys", "index",
-            "watch",
-        ],
+        "Everyday commands",
+        &["up", "dev", "status", "tables", "put", "get", "delete", "scan", "import", "export"],
     ),
-    ("Store files and disks", &["buckets", "cp", "volume"]),
-    ("Copy and back up data", &["import", "export", "mirror", "snapshot", "backup", "restore"]),
-    ("Watch and measure", &["status", "top", "jobs", "ring", "durability", "bench"]),
+    ("Update, find and watch items", &["add", "edit", "transact", "keys", "index", "watch"]),
+    ("Store files and disks", &["buckets", "buckets ls", "buckets rm", "cp", "volume"]),
+    ("Copy and back up data", &["mirror", "snapshot", "backup", "restore"]),
+    ("Run nodes", &["serve", "init", "ready", "reload"]),
+    ("Monitor and measure", &["top", "jobs", "ring", "durability", "bench"]),
     (
         "Change members",
         &[
@@ -29,22 +27,26 @@ pub const GROUPS: [(&str, &[&str]); 9] = [
     ("Set up the shell", &["completions"]),
 ];
 
-/// A template for [`Command::help_template`] that lists `Commands` in their [`GROUPS`].
-pub fn help_template<Commands: Subcommand>() -> String {
-    let program = Commands::augment_subcommands(Command::new("quoit"));
+/// A template for [`Command::help_template`] that lists the commands of `program` in their [`GROUPS`].
+pub fn help_template(program: &Command) -> String {
     let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
-    let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
+    let width = GROUPS.iter().flat_map(|(_, paths)| *paths).map(|it| it.len()).max().unwrap_or(0);
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
+    for (heading, paths) in GROUPS {
         let _ = writeln!(text, "\n{header}{heading}:{header:#}");
-        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let name = command.get_name();
-            let padding = " ".repeat(width - name.len());
-            let _ = writeln!(text, "  {literal}{name}{literal:#}{padding}  {}", summary(command));
+        for path in paths {
+            let summary = find(program, path).map(summary).unwrap_or_default();
+            let padding = " ".repeat(width - path.len());
+            let _ = writeln!(text, "  {literal}{path}{literal:#}{padding}  {summary}");
         }
     }
     let _ = write!(text, "\n{header}Options:{header:#}\n{{options}}");
-    text + "\n\n`quoit help COMMAND` explains one command."
+    text + "\n\n`quoit help COMMAND` explains one command, with examples."
+}
+
+/// The command with a path such as `tables create`.
+pub fn find<'a>(program: &'a Command, path: &str) -> Option<&'a Command> {
+    path.split(' ').try_fold(program, |parent, name| parent.find_subcommand(name))
 }
 
 /// The first sentence of a command's help, and its aliases.

@@ -32,7 +32,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Run a database for tests: one node with the APIs of DynamoDB and S3.
 ///
 /// It accepts any credentials, and a query of an index sees all earlier writes. Its data is deleted at the end, unless you name a
-/// directory. Example: quoit dev --port 0 --json
+/// directory.
 #[derive(Debug, Args)]
 pub struct DevOptions {
     /// The port of the DynamoDB API and of the web page. 0 takes any free port.

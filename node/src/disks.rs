@@ -1,4 +1,4 @@
-//! The data directories of a node: one for each disk (design, section 23).
+//! The data directories of a node: one for each disk (`internals/disks.md`).
 //!
 //! A shard lies wholly in one directory. Each directory has the node's identity, and the document [`DISKS_FILE`] with its own id and
 //! the assignments of all shards. So the node starts with any of them, and knows which ones it lacks. A node that has only ever had

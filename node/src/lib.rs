@@ -1,7 +1,7 @@
 //! The program `quoit`: it reads the configuration, and puts a node together from its packages ([`serve`]). This package
 //! also has the commands that work on the files of nodes: `quoit up`, `dev`, `ca`, `backup`, `restore`, `reload` and `ready`.
 //!
-//! `node/docs/design.md` shows the path of one write through the code, and `node/docs/performance.md` has
+//! `node/docs/internals/code.md` shows the path of one write through the code, and `node/docs/performance.md` has
 //! measurements.
 
 pub mod backup;

@@ -11,6 +11,7 @@
 //! | 4 | it is unknown whether it is done |
 //! | 5 | this client's role does not allow it; nothing was done |
 
+mod help;
 mod up_command;
 
 use std::error::Error;
@@ -29,7 +30,6 @@ use quoit_mirror::MirrorArguments;
 use quoit_nbd::VolumeArguments;
 use quoit_node::backup::{self, BackupArguments};
 use quoit_node::ca::{self, CaCommand, CaError};
-use quoit_node::command_groups;
 use quoit_node::config::{Config, Resources, Source, environment};
 use quoit_node::dev::{self, DevOptions};
 use quoit_node::manual::Shell;
@@ -52,7 +52,6 @@ const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("BUILD"), ")
 /// A leaderless, replicated key-value store.
 #[derive(Debug, Parser)]
 #[command(name = "quoit", version = VERSION, max_term_width = 100)]
-#[command(help_template = command_groups::help_template::<Command>())]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -180,7 +179,7 @@ struct ReloadArguments {
 }
 
 fn main() -> ExitCode {
-    let mut arguments: Arguments = quoit_cli::parse_command_line();
+    let mut arguments: Arguments = quoit_cli::parse_command_line(program());
     set_modes_of_new_files(&arguments.command);
     quoit_node::descriptors::raise_limit();
     suggest_this_program(&arguments.command);
@@ -209,14 +208,17 @@ fn main() -> ExitCode {
         Command::Reload(options) => reload(&options, connection.json),
         Command::Ca(command) => ca::run(&command, connection).map_err(ca_failure),
         Command::Completions { shell } => {
-            let script = quoit_node::manual::completions(Arguments::command(), shell);
+            let script = quoit_node::manual::completions(program(), shell);
             write_out(&script).map_err(not_done)
         }
-        Command::Manual { out } => {
-            quoit_node::manual::write(Arguments::command(), &out).map_err(not_done)
-        }
+        Command::Manual { out } => quoit_node::manual::write(program(), &out).map_err(not_done),
     };
     exit_code(result)
+}
+
+/// The definition of the command line, with all help texts.
+fn program() -> clap::Command {
+    help::completed(Arguments::command())
 }
 
 /// Prints the error of a command.
@@ -420,26 +422,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn each_command_is_in_one_group_of_the_help() {
-        let program = Arguments::command();
-        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
-        let mut commands: Vec<_> = visible.map(clap::Command::get_name).collect();
-        let mut grouped = command_groups::GROUPS.map(|(_, names)| names).concat();
-        commands.sort_unstable();
-        grouped.sort_unstable();
-        assert_eq!(commands, grouped, "see GROUPS in command_groups.rs");
-    }
-
-    #[test]
-    fn the_help_shows_groups_aliases_and_options() {
-        let help = Arguments::try_parse_from(["quoit", "help"]).unwrap_err().to_string();
-        for part in ["Run nodes:\n  up ", "Start a cluster", "[alias: set]", "--client <DIR>"] {
-            assert!(help.contains(part), "{part}\n{help}");
-        }
+        program().debug_assert();
     }
 
     #[test]

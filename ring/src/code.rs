@@ -1,4 +1,4 @@
-//! Erasure codes, and the places of their fragments (section 26 of the design).
+//! Erasure codes, and the places of their fragments (`internals/erasure-coding.md`).
 //!
 //! A bucket with the code k+m stores a chunk as k **fragments** of data and m of parity. Fragment i lies in a hidden table whose only
 //! replica is the owner of seat i in the chunk's virtual node. So the fragments of a chunk are on distinct members, and ordinary moves

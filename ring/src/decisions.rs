@@ -1,4 +1,4 @@
-//! The hidden tables that keep the decisions of transactions (section 21 of the design).
+//! The hidden tables that keep the decisions of transactions (`internals/transactions.md`).
 //!
 //! A table gets one with its first transaction, and keeps it. So nodes know in which tables they must expect intents.
 //!

@@ -1,4 +1,4 @@
-//! The yearly risk of losing data to independent failures of disks (section 27 of the design).
+//! The yearly risk of losing data to independent failures of disks (`internals/durability.md`).
 //!
 //! A **fatal set** is a smallest set of disks that together hold all that is left of a key: its N replicas, or m + 1 of its
 //! fragments. The set is lost if one disk fails while all others are without their data. A disk with the yearly failure rate λ is

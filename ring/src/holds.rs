@@ -1,4 +1,4 @@
-//! Holds: versions of the record under which no round changes or reads a decision of a transaction (section 21 of the design).
+//! Holds: versions of the record under which no round changes or reads a decision of a transaction (`internals/transactions.md`).
 //!
 //! Replicas serve only the rounds of their own epoch. So once half of a decision's replicas follow a record with a hold, no commit
 //! and no abort can succeed, and no node can learn of one that it did not know of.

@@ -1,4 +1,4 @@
-//! Ordered tables, buckets and tables of volumes (sections 24, 25 and 29 of the design), and the hidden tables that they need.
+//! Ordered tables, buckets and tables of volumes (`internals/ordered-tables.md`), and the hidden tables that they need.
 //!
 //! An **ordered table** is a `register` table whose keys can be read in order. A **bucket** is an ordered table whose values are the
 //! manifests of objects. Clients run the protocols of all three, in hidden tables that they may use: the **companions**.

@@ -1,4 +1,4 @@
-//! Quotas: the limits of a table's rate and size (section 28 of the design).
+//! Quotas: the limits of a table's rate and size (`internals/quotas.md`).
 
 use std::num::NonZeroU64;
 

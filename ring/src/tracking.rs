@@ -1,4 +1,4 @@
-//! The change feeds and the indexes of a table, as the cluster record has them (section 20 of the design).
+//! The change feeds and the indexes of a table, as the cluster record has them (`internals/feeds.md`).
 //!
 //! A table with a feed, an index or a history is **tracked**: its writes make events. Each of them applies to the events of a range
 //! of epochs, so all nodes agree on what each event means, whenever they learn of a change.

@@ -1,4 +1,4 @@
-//! The checkers: one file for each invariant of the design (section 12), used while a run goes on
+//! The checkers: one file for each invariant of `internals/invariants.md`, used while a run goes on
 //! or at its end. An invariant without a checker is reported as pending, with the reason.
 //!
 //! A checker must never report a violation that is none, because a failing seed stops all work. So
@@ -95,7 +95,7 @@ pub(crate) fn knows_version(set: &SiblingSet, version: &Version, policy: Conflic
 /// One invariant in the report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Number of the invariant in section 12 of the design.
+    /// Number of the invariant in `internals/invariants.md`.
     pub number: u8,
     /// Short form of the invariant.
     pub says: &'static str,

@@ -11,7 +11,7 @@
 //! cargo run --release -p quoit-simulations -- experiment balance [--csv FILE] [--svg FILE]
 //! ```
 //!
-//! `node/docs/testing.md` lists the kinds of runs, what each can find, and how to run one kind alone.
+//! `node/docs/internals/testing.md` lists the kinds of runs, what each can find, and how to run one kind alone.
 //!
 //! **Modules**
 //! - [`plan`]: the schedule of a run as a plain value, and how it is drawn from a seed;
@@ -20,7 +20,7 @@
 //! - [`workloads`]: which operations clients make;
 //! - `ledger`: the history of a run, as clients saw it;
 //! - `decisions`: the states that majorities of replicas have held;
-//! - [`invariants`]: the checkers, one file for each invariant of the design;
+//! - [`invariants`]: the checkers, one file for each invariant of `internals/invariants.md`;
 //! - [`run`], [`report`], [`shrink`]: plays a run, reports it, and reduces a failing one;
 //! - [`experiments`]: measurements of the ring at sizes that no single machine could run.
 //!

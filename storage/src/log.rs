@@ -2,7 +2,7 @@
 //! never silently dropped or changed.
 //!
 //! The log accesses its files through a [`Disk`], so the simulator can crash, corrupt and fill the disk under the real
-//! log. Section 9 of the design describes its role.
+//! log. `internals/storage.md` describes its role.
 //!
 //! A reader of the code starts with [`Log::append`] and [`Log::sync`], then `open` and `recovery`.
 //!

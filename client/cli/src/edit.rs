@@ -18,9 +18,6 @@ use crate::trace::{self, TraceArguments};
 /// The expressions are those of DynamoDB, and items and values are in DynamoDB JSON. The node that coordinates the key
 /// checks the condition and computes the new item in one step, so concurrent edits lose nothing. If the condition is
 /// false, the exit code is 1.
-///
-/// Example: quoit edit stock apples --update 'SET kept = kept - :n' --condition 'kept >= :n' --values '{":n": {"N":
-/// "3"}}' --return new
 #[derive(Debug, Args)]
 pub struct EditArguments {
     #[command(flatten)]

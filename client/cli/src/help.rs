@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 
-use clap::Parser;
+use clap::{ArgMatches, Command, FromArgMatches};
 
 use crate::buckets::SCHEME;
 use crate::terminal::{self, wrapped};
@@ -15,10 +15,11 @@ const HELP_WIDTH_DEFAULT: usize = 80;
 
 /// Parses the arguments of this process. If they ask for help or are invalid, prints the help or the error, and
 /// ends the process.
-pub fn parse_command_line<Program: Parser>() -> Program {
+pub fn parse_command_line<Arguments: FromArgMatches>(mut program: Command) -> Arguments {
     let words = Vec::from_iter(std::env::args_os());
-    let parsed = Program::try_parse_from(&words)
-        .or_else(|error| for_objects(&words).map_or(Err(error), Program::try_parse_from));
+    let parsed = parse_words(&mut program, &words).and_then(|mut matches| {
+        Arguments::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut program))
+    });
     parsed.unwrap_or_else(|error| {
         let text = error.render();
         let styled = |is_styled| if is_styled { text.ansi().to_string() } else { text.to_string() };
@@ -36,6 +37,16 @@ pub fn parse_command_line<Program: Parser>() -> Program {
             io::stdout().write_all(text.as_bytes())
         };
         std::process::exit(error.exit_code())
+    })
+}
+
+/// Parses a command line, whose first word is the name of the program.
+///
+/// # Errors
+/// If the words ask for help or are invalid.
+pub fn parse_words(program: &mut Command, words: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    program.try_get_matches_from_mut(words).or_else(|error| {
+        for_objects(words).map_or(Err(error), |words| program.try_get_matches_from_mut(words))
     })
 }
 

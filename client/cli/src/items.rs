@@ -29,8 +29,8 @@ use crate::{keys, partition, tables};
 /// --context or --blind.
 ///
 /// With --if-absent, --if-value or --if-context, put writes only if the condition is true. Otherwise the exit code
-/// is 1. In a table with the policy `register`, exactly one of several writers with the same condition succeeds. In a
-/// table with the policy `siblings`, one at most does.
+/// is 1. Of several writers that want to replace the same state, at most one succeeds. Only in a table with the
+/// policy `register` is this a compare-and-set: with `siblings`, the value of a writer that fails may stay.
 ///
 /// In a table with a schema, the value is an item in DynamoDB JSON, such as '{"city": {"S": "Oslo"}}'. It may leave out
 /// its key attributes. `quoit edit` has conditions on attributes.

@@ -87,7 +87,7 @@ pub use duration::{ParseTimeToLiveError, TimeToLive};
 pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};
 pub use failure::CommandError;
-pub use help::parse_command_line;
+pub use help::{parse_command_line, parse_words};
 pub use hints::HintsArguments;
 pub use import::{
     Column, ColumnError, Delimiter, Format, ImportArguments, OnError, ParseDelimiterError,

@@ -26,9 +26,6 @@ use crate::trace::{self, TraceArguments};
 /// The tables must have the policy `register`. The actions are JSON, and each has `op`, `table` and `key`. `op` is get,
 /// check, put (with `value`), delete, add (with `amount`) or edit (with `edit`). An action may have one condition:
 /// `if_absent`, `if_present`, `if_value` or `if_context`. If a condition is false, the exit code is 1.
-///
-/// Example: echo '{"actions": [{"op": "add", "table": "accounts", "key": "ann", "amount": -30, "if_value": "100"},
-/// {"op": "add", "table": "accounts", "key": "ben", "amount": 30}]}' | quoit transact
 #[derive(Debug, Args)]
 pub struct TransactArguments {
     /// The file with the actions, or '-' for standard input.

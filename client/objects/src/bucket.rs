@@ -1,4 +1,4 @@
-//! Buckets of objects (section 25 of the design). An object is a small **manifest** in an ordered table, and immutable **chunks**. One
+//! Buckets of objects (`internals/objects.md`). An object is a small **manifest** in an ordered table, and immutable **chunks**. One
 //! conditional write of the manifest publishes it.
 //!
 //! Invariant 51: the puts, deletes and gets of one key are linearizable.

@@ -1,4 +1,4 @@
-//! The background work of buckets with an erasure code (section 26 of the design). Unlike a [`Worker`](crate::Worker), a **coder** reads
+//! The background work of buckets with an erasure code (`internals/erasure-coding.md`). Unlike a [`Worker`](crate::Worker), a **coder** reads
 //! and writes the bytes of objects. So each node has one, for some virtual nodes of all such buckets. Two coders at once only waste work.
 
 use std::cmp::Reverse;

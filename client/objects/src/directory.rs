@@ -1,4 +1,4 @@
-//! The directory of an ordered table (section 24 of the design): one **entry** for each live key, in **ranges** that are partitions.
+//! The directory of an ordered table (`internals/ordered-tables.md`): one **entry** for each live key, in **ranges** that are partitions.
 //!
 //! Invariant 48: each live key has an entry in the range that the present map gives it. Surplus entries are harmless.
 //!

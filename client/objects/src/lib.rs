@@ -1,4 +1,4 @@
-//! The protocols of ordered tables and of buckets (sections 24 to 26 of the design). They run in clients, and need only the ordinary
+//! The protocols of ordered tables and of buckets (`internals/ordered-tables.md`, `internals/objects.md`). They run in clients, and need only the ordinary
 //! requests of `register` and `latest` tables.
 //!
 //! The protocols are async functions over the trait [`Cluster`]. The client library implements it with real connections, and the

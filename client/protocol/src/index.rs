@@ -1,4 +1,4 @@
-//! Secondary indexes: the entries that follow from a value, and the queries that read them (section 20 of the design).
+//! Secondary indexes: the entries that follow from a value, and the queries that read them (`internals/feeds.md`).
 //!
 //! Coordinators, publishers and clients derive entries with this code. **Entries are stored, so nothing about them may ever
 //! change:** neither their bytes, nor which values have one. A publisher finds the entry to delete by deriving it again.

@@ -1,4 +1,4 @@
-//! Reads of the values that a table had at a point in time (section 30 of the design). Only the job of a restore makes them.
+//! Reads of the values that a table had at a point in time (`internals/history.md`). Only the job of a restore makes them.
 
 use bytes::Bytes;
 use quoit_ring::tracking::{HISTORY_SINCE, Restore};

@@ -1,4 +1,4 @@
-//! Operations whose table exceeds its rate (section 28 of the design).
+//! Operations whose table exceeds its rate (`internals/quotas.md`).
 //!
 //! Each replica of a key has a share of the rate, so a throttled operation first tries the others. Then it waits in its table's
 //! **line**, and later operations of this table wait behind it without being sent. So the nodes hardly notice how much more is offered.

@@ -1,4 +1,4 @@
-//! The pass that fills a new table with the values that its source had at a point in time (section 30 of the design).
+//! The pass that fills a new table with the values that its source had at a point in time (`internals/history.md`).
 //!
 //! It reads the keys of the source first, and its history afterwards: a value that is replaced meanwhile moves in this direction.
 //! Each value says itself whether it is the one of that time. So the pass never writes a value that it has to take back, and any

@@ -1,4 +1,4 @@
-//! Thin block volumes with snapshots and clones (section 29 of the design). A volume is a log with one writer, which is a client.
+//! Thin block volumes with snapshots and clones (`internals/volumes.md`). A volume is a log with one writer, which is a client.
 //!
 //! Each write is stored as immutable, numbered **pieces**. A flush advances the writer's **cut**: the number up to which all pieces are
 //! durable. Only pieces up to a cut ever count, so a crash leaves a prefix of the writes, and a snapshot is just a number.

@@ -43,7 +43,7 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
 
 /// Whether a plain write of the same key overlaps a write or a compare-and-set. In a `register` table, a plain write
 /// erases the key's list of changes. If a step of a plan interrupts a round, the coordinator looks into this list to learn
-/// whether the request has taken effect. Without the list, the outcome is unknown (`node/docs/promises.md`).
+/// whether the request has taken effect. Without the list, the outcome is unknown (`node/docs/guarantees.md`).
 fn may_be_forgotten(call: &Call<'_>, calls: &[Call<'_>]) -> bool {
     let key = |call: &Call<'_>| call.invoke.value.as_pair().map(|(key, _)| key);
     let overlaps =

@@ -1,4 +1,4 @@
-# node/docs/containers.md explains these values.
+# node/docs/kubernetes.md says how to install and operate the chart.
 
 image:
   # No public registry has the image: build node/containers/Containerfile, and push it to yours.
@@ -91,7 +91,7 @@ backup:
   # A Secret whose entries become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL.
   credentialsSecret: ""
 
-# Settings of node/docs/configuration.md, by section:
+# Settings of node/docs/reference/settings.md, by section:
 #   log: { format: json }
 config: {}
 extraEnv: []

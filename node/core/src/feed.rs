@@ -1,4 +1,4 @@
-//! Change feeds, and the background work that global indexes share with them (section 20 of the design).
+//! Change feeds, and the background work that global indexes share with them (`internals/feeds.md`).
 //!
 //! A round stores an event together with its write, in the key's **outbox** (`coordinator::register`). The **publisher** of the
 //! key's lane numbers the event, stores it in the feed, updates the global indexes, and then has it trimmed from the outbox.

@@ -1,4 +1,4 @@
-//! What concerns a member as a whole, if it has several shards (design, section 22).
+//! What concerns a member as a whole, if it has several shards (`internals/shards.md`).
 //!
 //! Each shard has a core of its own, which works without the others: it has its own connections, pings, corrected clock, copy of the
 //! cluster record and continuity. The cores share no memory, and send each other [letters]. The **first shard** also acts for

@@ -1,4 +1,4 @@
-//! Transactions over several keys: two-phase commit, in which each step is an ordinary round (section 21 of the design).
+//! Transactions over several keys: two-phase commit, in which each step is an ordinary round (`internals/transactions.md`).
 //!
 //! A node keeps nothing here that another one could not read from intents and decisions. So any node can end the try of a
 //! coordinator that has stopped.

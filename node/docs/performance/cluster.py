@@ -3,7 +3,6 @@
 import itertools
 import json
 import os
-import signal
 import subprocess
 import tempfile
 import time
@@ -15,7 +14,6 @@ from pathlib import Path
 NODES = 3
 START_TIMEOUT_SECONDS = 60
 STOP_TIMEOUT_SECONDS = 30
-JOIN_TIMEOUT_SECONDS = 600
 # Nodes that use less than this part of a core have no flush or compaction running.
 IDLE_CORES = 0.25
 IDLE_TIMEOUT_SECONDS = 10
@@ -157,15 +155,6 @@ class Cluster:
     def bench(self, options: str) -> Figures:
         return Figures.parse(run(self.bench_command(options)))
 
-    def load(self, keys: int, table: str = "bench") -> float:
-        """Writes every key once, and returns the seconds that this took."""
-        began = time.monotonic()
-        self.bench(
-            f"--workload=put --table={table} --keys={keys} --load --in-flight=512 "
-            "--operations=1"
-        )
-        return round(time.monotonic() - began, 1)
-
     def invite(self) -> "subprocess.Popen[str]":
         """Starts a further node, and waits until the node has asked to join."""
         files = self.folder / "invited"
@@ -181,45 +170,18 @@ class Cluster:
         self.wait_until(node, lambda: bool(json.loads(run(plan))["staged"]))
         return node
 
-    def join(self) -> float:
-        """Lets the invited node join, and returns the seconds that this took."""
-        began = time.monotonic()
-        run([*self.client, "apply", "--wait"], JOIN_TIMEOUT_SECONDS)
-        return round(time.monotonic() - began, 1)
-
-    def join_under_load(
-        self, options: str, warm_up: int, seconds_max: int
-    ) -> tuple[float | None, Figures]:
-        """Returns the seconds of a join, and the figures of a load during this time.
-
-        The seconds are `None` if the join has not ended after `seconds_max`.
-        """
-        times = f"--warm-up={warm_up} --seconds={seconds_max}"
-        with running(self.bench_command(f"{options} {times}")) as bench:
-            time.sleep(warm_up)
-            began = time.monotonic()
-            with running([*self.client, "apply", "--wait"]) as apply:
-                try:
-                    output_of(apply, seconds_max)
-                except subprocess.TimeoutExpired:
-                    return None, Figures.parse(output_of(bench, STOP_TIMEOUT_SECONDS))
-            seconds = time.monotonic() - began
-            # At SIGINT, the benchmark ends and prints its results until then.
-            bench.send_signal(signal.SIGINT)
-            return seconds, Figures.parse(output_of(bench, STOP_TIMEOUT_SECONDS))
-
-    def nodes(self) -> Iterator[tuple[Path, list[str]]]:
-        """The folder in /proc of each initial node, and the fields after its name."""
+    def nodes(self) -> Iterator[list[str]]:
+        """The fields after the name in /proc/PID/stat, for each initial node."""
         for stat in Path("/proc").glob("[0-9]*/stat"):
             try:
                 fields = stat.read_text(errors="replace").rpartition(")")[2].split()
             except OSError:
                 continue  # The process has just ended.
             if fields[1:2] == [str(self.up.pid)]:
-                yield stat.parent, fields
+                yield fields
 
     def processor_seconds(self) -> float:
-        ticks = sum(int(fields[11]) + int(fields[12]) for _, fields in self.nodes())
+        ticks = sum(int(fields[11]) + int(fields[12]) for fields in self.nodes())
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def wait_until_idle(self) -> None:
@@ -230,20 +192,3 @@ class Cluster:
             time.sleep(POLL_SECONDS)
             if self.processor_seconds() - before < IDLE_CORES * POLL_SECONDS:
                 return
-
-    def reset_peak_memory(self) -> None:
-        """Lets the peak of each initial node begin again at its present memory."""
-        for folder, _ in self.nodes():
-            (folder / "clear_refs").write_text("5")
-
-    def peak_memory_mib(self) -> int:
-        """The greatest resident memory that one of the initial nodes has had."""
-        peaks = [
-            int(line.split()[1]) // 1024
-            for folder, _ in self.nodes()
-            for line in (folder / "status").read_text().splitlines()
-            if line.startswith("VmHWM:")
-        ]
-        if len(peaks) != NODES:
-            raise MeasurementError(f"only {len(peaks)} of {NODES} nodes are running")
-        return max(peaks)

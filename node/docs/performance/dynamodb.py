@@ -1,9 +1,7 @@
-"""Measures the DynamoDB API: its rates, and the times of single calls."""
+"""Measures puts and gets by the DynamoDB API."""
 
 import http.client
 import json
-import statistics
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import asdict
@@ -19,13 +17,6 @@ ANY_SIGNATURE = (
     "AWS4-HMAC-SHA256 Credential=any/20300101/local/dynamodb/aws4_request, "
     "SignedHeaders=host, Signature=0"
 )
-LATEST = {
-    "TableName": "long",
-    "KeyConditionExpression": "id = :id",
-    "ExpressionAttributeValues": {":id": {"S": "a"}},
-    "ScanIndexForward": False,
-    "Limit": 1,
-}
 
 
 def headers_of(operation: str) -> dict[str, str]:
@@ -57,56 +48,6 @@ class Connection:
         if response.status != http.client.OK:
             raise MeasurementError(f"{operation} has failed: {answer}")
         return answer
-
-    def microseconds(
-        self, operation: str, request: dict[str, Any], items: int
-    ) -> float:
-        """The time of a call that must return this number of items."""
-        began = time.perf_counter()
-        answer = self.call(operation, request)
-        took = time.perf_counter() - began
-        if answer.get("Count", len(answer)) != items:
-            raise MeasurementError(f"{operation} has a wrong answer: {answer}")
-        return took * 1e6
-
-
-def load_partition(cluster: Cluster, table: str, items: int) -> None:
-    """Creates a table whose items all have the partition key `a`."""
-    file = cluster.folder / f"{table}.json"
-    with file.open("w") as lines:
-        for number in range(items):
-            item = {"id": {"S": "a"}, "at": {"N": str(number)}}
-            print(json.dumps({"Item": item}), file=lines)
-    options = [f"--table={table}", "--create", "--key=id:S", "--sort=at:N"]
-    run([*cluster.client, "import", str(file), *options])
-
-
-def calls(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
-    """Measures single calls in an idle cluster, which must not have a token."""
-    connection = Connection(stack, cluster.port + HTTP_PORT_STEP)
-    run([*cluster.client, "tables", "create", "ten", "--key=id:N"])
-    for number in range(10):
-        item = {"id": {"N": str(number)}}
-        connection.call("PutItem", {"TableName": "ten", "Item": item})
-    scan = {"TableName": "ten"}
-    scans = [connection.microseconds("Scan", scan, 10) for _ in range(21)]
-    yield {"name": "Scan of a table of ten items", "p50_us": statistics.median(scans)}
-
-    items = sizes.growth_keys[-1]
-    load_partition(cluster, "long", items)
-    cluster.wait_until_idle()
-    # The node has closed the first connection, which was idle during the load.
-    connection = Connection(stack, cluster.port + HTTP_PORT_STEP)
-    key = {"id": {"S": "a"}, "at": {"N": str(items - 1)}}
-    get = {"TableName": "long", "Key": key}
-    # In turns, so that both meet the same noise.
-    gets, queries = [], []
-    for _ in range(sizes.keys // 50):
-        gets.append(connection.microseconds("GetItem", get, 1))
-        queries.append(connection.microseconds("Query", LATEST, 1))
-    name = f"the latest item of a partition of {items:,}"
-    yield {"name": f"GetItem of {name}", "p50_us": statistics.median(gets)}
-    yield {"name": f"Query for {name}", "p50_us": statistics.median(queries)}
 
 
 def rates(stack: ExitStack, cluster: Cluster, sizes: Sizes) -> Iterator[Row]:

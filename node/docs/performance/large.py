@@ -1,7 +1,7 @@
 """Usage: large.py PROGRAM FOLDER [KEYS]
 
 Repairs, refills, grows and thins out a cluster with far more data than memory, under
-load. Prints rows for the table in sizing.md. FOLDER needs 30 GB of free space.
+load. Prints a row of a table for each step. FOLDER needs 30 GB of free space.
 """
 
 import json

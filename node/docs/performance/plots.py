@@ -4,10 +4,11 @@ import html
 import math
 
 from results import Part
-from texts import milliseconds, rate, stores
+from texts import MIXES, milliseconds, rate, stores
 
 INK, BLUE, GREY, LIGHT = "#1f2937", "#2563eb", "#6b7280", "#e5e7eb"
-LINE_COLOURS = [BLUE, "#0d9488", GREY, "#b91c1c", "#d97706"]
+# One for each store, the same in both plots.
+COLOURS = [BLUE, "#0d9488", "#b91c1c", "#d97706", GREY]
 
 
 def text(x: float, y: float, words: str, more: str = "") -> str:
@@ -36,28 +37,28 @@ def picture(height: int, shapes: list[str]) -> str:
 
 
 def bars(part: Part) -> str:
-    """A bar for each store, grouped by whether the store syncs its writes."""
-    left, width, step = 300, 400, 28
-    greatest = max(row["per_second"] for row in part["rows"]) or 1
-
+    """The rate of each store, grouped by mix. All bars have the same scale."""
+    left, width, step = 360, 350, 20
+    greatest = max(
+        row[mix]["per_second"] for row in part["rows"] for mix in MIXES if mix in row
+    )
     y = 30
-    shapes = [text(20, y, "Operations per second, half reads and half writes")]
-    for group, title in [(True, "Writes are synced"), (False, "Writes are not synced")]:
-        y += step + 8
-        shapes.append(text(20, y, title, ' font-weight="bold"'))
-        for name, is_synced, _, row in stores(part):
-            if is_synced != group:
+    shapes = [text(20, y, "Operations a second, each store by its native client")]
+    for mix, title in MIXES.items():
+        y += 14
+        shapes.append(text(20, y + step, title, ' font-weight="bold"'))
+        for (name, row), colour in zip(stores(part), COLOURS, strict=True):
+            if mix not in row:
                 continue
             y += step
-            length = width * row["per_second"] / greatest
-            colour = BLUE if row["store"].startswith("quoit") else GREY
+            length = width * row[mix]["per_second"] / greatest
             shapes += [
-                text(20, y, name),
+                text(left - 8, y, name, ' text-anchor="end"'),
                 (
-                    f'<rect x="{left}" y="{y - 14}" width="{length:.1f}" height="18" '
+                    f'<rect x="{left}" y="{y - 13}" width="{length:.1f}" height="16" '
                     f'fill="{colour}"/>'
                 ),
-                text(left + length + 8, y, rate(row["per_second"])),
+                text(left + length + 8, y, rate(row[mix]["per_second"])),
             ]
     return picture(y + 24, shapes)
 
@@ -83,8 +84,8 @@ def kill(part: Part) -> str:
         label = "kill" if second == killed_at else f"{second - killed_at:+} s"
         x = left + second_width * second
         shapes.append(text(x, bottom + 22, label, ' text-anchor="middle"'))
-    for number, (name, _, _, row) in enumerate(stores(part)):
-        colour, y = LINE_COLOURS[number], 70 + 26 * number
+    for number, (name, row) in enumerate(stores(part)):
+        colour, y = COLOURS[number], 70 + 26 * number
         samples = enumerate(row["kill"]["by_second"])
         shapes += [
             line([at(second + 0.5, it["p99_us"]) for second, it in samples], colour),

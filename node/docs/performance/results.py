@@ -21,32 +21,19 @@ class Sizes:
     keys: int = 100_000
     warm_up: int = 2
     seconds: int = 8
-    join_seconds_max: int = 60
-    growth_keys: tuple[int, ...] = (100_000, 1_000_000)
-    watch_puts: int = 500
-    backfill_keys: tuple[int, ...] = (20_000, 200_000)
-    # Even the smaller backfill fills the caches of this limit. Otherwise the peaks
-    # would only show how full the caches are.
-    backfill_memory_mib: int = 128
-    turn: int = 2
-    turns: int = 18
-    # Few keys, because Garage with syncs takes long to load them.
+    # The sizes with "peer" are for the comparisons with other stores.
     peer_keys: int = 5_000
     peer_warm_up: int = 8
     peer_seconds: int = 15
     cassandra_warm_up: int = 600
     # Operations a second that all stores can carry.
     paced_rate: int = 500
-    volume_mib: int = 1024
 
     def longer(self, factor: int) -> "Sizes":
         return replace(
             self,
             warm_up=self.warm_up * factor,
             seconds=self.seconds * factor,
-            join_seconds_max=self.join_seconds_max * factor,
-            watch_puts=self.watch_puts * factor,
-            turns=self.turns * factor,
             peer_warm_up=self.peer_warm_up * factor,
             peer_seconds=self.peer_seconds * factor,
         )
@@ -56,17 +43,10 @@ TRIAL_SIZES = Sizes(
     keys=1_000,
     warm_up=1,
     seconds=1,
-    join_seconds_max=5,
-    growth_keys=(1_000, 3_000),
-    watch_puts=20,
-    backfill_keys=(200, 2_000),
-    turn=1,
-    turns=2,
     peer_keys=200,
     peer_warm_up=0,
     peer_seconds=1,
     cassandra_warm_up=1,
-    volume_mib=16,
 )
 
 
@@ -75,8 +55,6 @@ class Part(TypedDict):
     date: str
     host: str
     sizes: dict[str, Any]
-    # False while the part is measured, and after a failure.
-    complete: bool
     rows: list[Row]
 
 

@@ -2,16 +2,19 @@
 
 from results import Part, Row
 
-# For each store: its name, whether it syncs before it acknowledges, and its reads.
 STORES = {
-    "quoit": ("Quoit, W=2, R=2", True, "asks 2 of 3"),
-    "quoit-register": ("Quoit, `register` table", True, "is linearizable"),
-    "etcd": ("etcd {}", True, "is linearizable"),
-    "cassandra": ("Cassandra {}, `batch`", True, "asks 2 of 3"),
-    "cassandra-periodic": ("Cassandra {}, `periodic`", False, "asks 2 of 3"),
-    "garage": ("Garage {} K2V, `metadata_fsync`", True, "asks 2 of 3"),
-    "garage-no-fsync": ("Garage {} K2V, defaults", False, "asks 2 of 3"),
-    "redis-wait": ("Redis {}, `WAIT 1`, `everysec`", False, "asks the primary"),
+    "quoit": "Quoit, `latest`",
+    "quoit-register": "Quoit, `register`",
+    "cassandra": "Cassandra {}, `batch`",
+    "cassandra-periodic": "Cassandra {}, `periodic`",
+    "etcd": "etcd {}",
+}
+# The names in the results, and the titles in the plot.
+MIXES = {
+    "A": "A: 50 % reads",
+    "B": "B: 95 % reads",
+    "C": "C: only reads",
+    "compare-and-set": "Compare-and-set",
 }
 
 
@@ -34,11 +37,11 @@ def failures(rows: list[Row]) -> str:
     return f"Failed operations: {count:,}." if count else "No operation failed."
 
 
-def stores(part: Part) -> list[tuple[str, bool, str, Row]]:
-    """The stores that were measured, in the order of the page."""
-    measured = {row["store"]: row for row in part["rows"]}
+def stores(part: Part) -> list[tuple[str, Row]]:
+    """The stores that were measured, with their names, in the order of the page."""
+    measured = {row["store"]: row for row in part["rows"] if "store" in row}
     return [
-        (name.format(row["version"]), is_synced, reads, row)
-        for store, (name, is_synced, reads) in STORES.items()
+        (name.format(row["version"]), row)
+        for store, name in STORES.items()
         if (row := measured.get(store))
     ]

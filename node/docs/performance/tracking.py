@@ -1,4 +1,4 @@
-"""Measures feeds and indexes: the cost for puts, the wait for events, and backfills."""
+"""Measures what a feed or an index costs a put."""
 
 import json
 import time
@@ -13,7 +13,6 @@ from results import Row, Sizes
 KINDS = [("neither", ""), ("a feed", "--feed"), ("one global index", "--index")]
 DOCUMENTS = "--workload=put --table=documents --policy=register --documents"
 LOAD = "--load --operations=1 --idempotent"
-BACKFILL_TIMEOUT_SECONDS = 1800
 CATCH_UP_TIMEOUT_SECONDS = 600
 
 
@@ -45,30 +44,3 @@ def catch_up(cluster: Cluster) -> float:
             return round(time.monotonic() - began, 1)
         time.sleep(POLL_SECONDS)
     raise MeasurementError("the events of the load are not published")
-
-
-def watch(cluster: Cluster, sizes: Sizes) -> Iterator[Row]:
-    cluster.wait_until_idle()
-    puts = f"--operations={sizes.watch_puts}"
-    times = json.loads(run([*cluster.client, "--json", "bench", "watch", puts]))
-    for name in ("put", "event"):
-        own = times[f"{name}_us"]
-        yield {"name": name, "p50_us": own["p50"], "p99_us": own["p99"]}
-
-
-def backfill(cluster: Cluster, keys: int) -> Row:
-    """Creates a global index of a table that has this number of items."""
-    cluster.bench(f"{DOCUMENTS} --keys={keys} {LOAD}")
-    cluster.wait_until_idle()
-    cluster.reset_peak_memory()
-    before = cluster.peak_memory_mib()
-    began = time.monotonic()
-    # The command returns when the index is active.
-    index = ["index", "create", "documents", "by-user", "--partition=/user"]
-    run([*cluster.client, *index], BACKFILL_TIMEOUT_SECONDS)
-    return {
-        "keys": keys,
-        "seconds": round(time.monotonic() - began, 1),
-        "memory_before_mib": before,
-        "memory_mib": cluster.peak_memory_mib(),
-    }

@@ -1,10 +1,14 @@
-"""Draws the diagrams in this folder: the ring, a put, and a move."""
+"""Draws the diagrams in this folder.
+
+Blue is for requests, green for answers and results, and red for what has failed or is
+out of date. Each diagram has a white background, so that it can be read on a dark page.
+"""
 
 import math
 from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parent
-INK, GREY, BLUE, GREEN = "#1f2937", "#d5dae1", "#2563eb", "#15803d"
+INK, GREY, BLUE, GREEN, RED = "#1f2937", "#d5dae1", "#2563eb", "#15803d", "#b91c1c"
 WIDTH = 860
 STEPS = [
     ("The key's hash selects a virtual node.", "Its N = 3 replicas are n1, n2 and n3."),
@@ -15,6 +19,8 @@ STEPS = [
 
 # Points of the drawing are complex numbers: x + yj.
 CENTRE = 330 + 190j
+# The heights of the lines in the diagrams of requests.
+PARTIES = {50j: "client", 130j: "n1, coordinator", 210j: "n2", 290j: "n3"}
 
 
 def on_circle(radius: float, degrees: float) -> complex:
@@ -69,6 +75,24 @@ def arrow(start: complex, end: complex, colour: str) -> str:
     return pointer(start + unit * (31 - 6j), end + unit * (-31 - 6j), colour)
 
 
+def bar_on(line: complex, start: int, stop: int, colour: str, words: str) -> str:
+    """What a party does or holds between two moments of its line."""
+    return box(start + line - 14j, stop - start + 28j, colour, words)
+
+
+def timelines(names: dict[complex, str]) -> list[str]:
+    """A named line for each party, and an arrow below them: time goes right."""
+    parts = []
+    for line, name in names.items():
+        parts += [label(135 + line, name, anchor="end"), dashes(145 + line, 840 + line)]
+    foot = list(names)[-1] + 35j
+    return [
+        *parts,
+        label(785 + foot, "time", anchor="end"),
+        pointer(793 + foot, 840 + foot, INK),
+    ]
+
+
 def save(name: str, height: int, parts: list[str]) -> None:
     size = f'width="{WIDTH}" height="{height}"'
     head = (
@@ -113,18 +137,11 @@ def draw_ring() -> None:
 
 
 def draw_put() -> None:
-    """The messages and syncs of a put. Each party has a line, and time goes right."""
-    client, first, second, third = 50j, 130j, 210j, 290j
-    parts = []
-    for line, name in [
-        (client, "client"),
-        (first, "n1, coordinator"),
-        (second, "n2"),
-        (third, "n3"),
-    ]:
-        parts += [label(135 + line, name, anchor="end"), dashes(145 + line, 840 + line)]
-    for start, length in [(255 + first, 150), (290 + second, 180), (290 + third, 390)]:
-        parts.append(box(start - 14j, length + 28j, GREY, "merge, log, sync"))
+    """The messages and syncs of a put."""
+    client, first, second, third = PARTIES
+    parts = timelines(PARTIES)
+    for line, start, stop in [(first, 255, 405), (second, 290, 470), (third, 290, 680)]:
+        parts.append(bar_on(line, start, stop, GREY, "merge, log, sync"))
     parts += [
         pointer(165 + client, 200 + first, BLUE),
         label(190 + 80j, "put", BLUE, "start"),
@@ -140,10 +157,192 @@ def draw_put() -> None:
         label(765 + 102j, "not waited for"),
         pointer(532 + first - 14j, 565 + client, GREEN),
         label(540 + 80j, "done: W = 2 have synced", GREEN, "end"),
-        label(785 + 325j, "time", anchor="end"),
-        pointer(793 + 325j, 840 + 325j, INK),
     ]
     save("put.svg", 350, parts)
+
+
+def draw_gossip() -> None:
+    """One round of n1 in a cluster of six, and what n1 believes afterwards."""
+    nodes = [on_circle(125, 270 + 60 * index) - (150 + 35j) for index in range(6)]
+    parts = [disc(nodes[0], 25, BLUE, "n1")]
+    for index in (1, 3, 5):
+        parts.append(arrow(nodes[0], nodes[index], BLUE))
+        parts.append(arrow(nodes[index], nodes[0], GREEN))
+    parts += [
+        label(
+            385 + 30j, "Every 400 ms, n1 and three random peers tell", anchor="start"
+        ),
+        label(385 + 50j, "each other all heartbeats that they know.", anchor="start"),
+    ]
+    for column, title in [
+        (490, "heartbeat"),
+        (620, "has last risen"),
+        (765, "verdict"),
+    ]:
+        parts.append(label(column + 92j, title))
+    beliefs = [
+        ("n2", "8,412", "just now", GREY),
+        ("n3", "8,409", "0.4 s ago", GREY),
+        ("n4", "977", "just now", GREY),
+        ("n5", "8,361", "5 s ago", RED),
+        ("n6", "8,415", "just now", GREY),
+    ]
+    for index, (name, heartbeat, age, colour) in enumerate(beliefs):
+        row = 125j + 36j * index
+        is_dead = colour == RED
+        verdict = (RED, "seems dead") if is_dead else (GREEN, "seems alive")
+        parts += [
+            disc(nodes[index + 1], 25, colour, name),
+            label(385 + row, name, anchor="start"),
+            label(490 + row, heartbeat),
+            label(620 + row, age),
+            bar_on(row, 705, 825, *verdict),
+        ]
+    save("gossip.svg", 310, parts)
+
+
+def draw_get() -> None:
+    """A read whose replicas agree."""
+    client, first, second, third = PARTIES
+    parts = [
+        *timelines(PARTIES),
+        pointer(165 + client, 200 + first, BLUE),
+        label(190 + 80j, "get", BLUE, "start"),
+        bar_on(first, 240, 330, GREY, "has v2"),
+        disc(346 + first, 12, GREEN, "1"),
+        pointer(220 + first, 265 + second, BLUE),
+        label(235 + 180j, "what do you have?", BLUE, "end"),
+        bar_on(second, 275, 365, GREY, "has v2"),
+        pointer(373 + second, 415 + first + 15j, GREEN),
+        label(402 + 180j, "v2", GREEN, "start"),
+        disc(421 + first, 12, GREEN, "2"),
+        bar_on(first, 440, 590, GREY, "merge: they agree"),
+        pointer(598 + first, 640 + client, GREEN),
+        label(630 + 90j, "v2: R = 2 have answered", GREEN, "start"),
+        label(275 + third - 16j, "asked only if n2 is slow or fails", anchor="start"),
+    ]
+    save("get.svg", 350, parts)
+
+
+def draw_versions() -> None:
+    """Two concurrent writes of a shopping cart, their merge, and a write after both."""
+
+    def state(at: complex, title: str, colour: str, vector: str, *pairs: str) -> str:
+        """The values of a key with their dots, above its version vector."""
+        return (
+            label(at + 85 - 15j, title)
+            + box(at, 170 + 54j, colour, *pairs)
+            + box(at + 57j, 170 + 26j, GREY, f"has seen {vector}")
+        )
+
+    parts = [
+        state(15 + 120j, "Ann and Bob read", BLUE, "a1", "a1: milk"),
+        state(235 + 45j, "Ann writes at n1", BLUE, "a2", "a2: milk, eggs"),
+        state(235 + 195j, "Bob writes at n2", BLUE, "a1, b3", "b3: milk, tea"),
+        state(
+            455 + 120j,
+            "the merge keeps both",
+            BLUE,
+            "a2, b3",
+            "a2: milk, eggs",
+            "b3: milk, tea",
+        ),
+        state(
+            675 + 120j, "Ann reads both, writes", GREEN, "a4, b3", "a4: milk, eggs, tea"
+        ),
+        pointer(191 + 145j, 229 + 95j, INK),
+        pointer(191 + 175j, 229 + 225j, INK),
+        pointer(411 + 95j, 449 + 145j, INK),
+        pointer(411 + 225j, 449 + 175j, INK),
+        pointer(631 + 160j, 669 + 160j, INK),
+        label(845 + 250j, "b3 is the write of actor b at time 3.", anchor="end"),
+        label(845 + 270j, "Here n1 is actor a, and n2 is actor b.", anchor="end"),
+    ]
+    save("versions.svg", 300, parts)
+
+
+def draw_hints() -> None:
+    """A put that n3 misses, and its delivery when n3 is back."""
+    client, first, second, third = PARTIES
+    parts = [
+        *timelines(PARTIES),
+        bar_on(third, 145, 530, RED, "down"),
+        pointer(155 + client, 180 + first, BLUE),
+        label(175 + 80j, "put", BLUE, "start"),
+        bar_on(first, 205, 275, GREY, "sync"),
+        pointer(190 + first, 215 + second, BLUE),
+        bar_on(second, 222, 292, GREY, "sync"),
+        pointer(298 + second, 323 + first, GREEN),
+        pointer(330 + first, 355 + client, GREEN),
+        label(335 + 80j, "done", GREEN, "end"),
+        bar_on(first, 345, 530, INK, "hint: n3 lacks this key"),
+        pointer(550 + first, 600 + third, BLUE),
+        label(575 + 250j, "n3 is back: the key as it is now", BLUE, "end"),
+        bar_on(third, 608, 678, GREY, "sync"),
+        pointer(684 + third, 715 + first, GREEN),
+        bar_on(first, 722, 840, GREY, "delete the hint"),
+    ]
+    save("hints.svg", 350, parts)
+
+
+def draw_read_repair() -> None:
+    """A read that finds an outdated replica, and repairs it before it answers."""
+    client, first, stale = 50j, 130j, 210j
+    parts = [
+        *timelines({client: "client", first: "n1, coordinator", stale: "n3"}),
+        pointer(165 + client, 200 + first, BLUE),
+        label(190 + 80j, "get", BLUE, "start"),
+        bar_on(first, 240, 330, GREY, "has v2"),
+        pointer(220 + first, 265 + stale, BLUE),
+        bar_on(stale, 275, 365, RED, "has v1"),
+        pointer(373 + stale, 410 + first, GREEN),
+        label(396 + 180j, "v1", GREEN, "start"),
+        bar_on(first, 418, 555, GREY, "merge: v2 wins"),
+        pointer(563 + first, 600 + stale, BLUE),
+        label(576 + 180j, "store v2", BLUE, "end"),
+        bar_on(stale, 608, 718, GREY, "merge, sync"),
+        pointer(726 + stale, 763 + first, GREEN),
+        pointer(775 + first, 812 + client, GREEN),
+        label(785 + 85j, "v2, now that a majority has it", GREEN, "end"),
+    ]
+    save("read-repair.svg", 270, parts)
+
+
+def draw_merkle() -> None:
+    """The trees of two replicas, of which one lacks a write."""
+    shared = {2: "7c", 6: "e2", 4: "19", 5: "b6"}
+    trees = [
+        (215, "n1", {1: "a4", 3: "5d", 7: "f0"}, "has v2"),
+        (645, "n3", {1: "38", 3: "c1", 7: "62"}, "has v1"),
+    ]
+
+    def place(middle: int, number: int) -> complex:
+        """The root has the number 1, and the children of n have 2n and 2n + 1."""
+        depth = number.bit_length() - 1
+        share = (number + 0.5) / (1 << depth) - 1.5
+        return complex(middle + 340 * share, 65 + 70 * depth)
+
+    parts = [label(430 + 65j, "the roots differ", RED)]
+    for middle, name, differing, version in trees:
+        parts.append(label(middle + 25j, f"one virtual node at {name}"))
+        for child in range(2, 8):
+            parts.append(dashes(place(middle, child // 2), place(middle, child)))
+        for hashes, colour in [(shared, GREY), (differing, RED)]:
+            for number, digits in hashes.items():
+                parts.append(disc(place(middle, number), 21, colour, digits))
+        equal = (place(middle, 4) + place(middle, 6)) / 2
+        parts += [
+            label(equal + 45j, "equal: no key is read"),
+            box(place(middle, 7) - 40 + 31j, 80 + 28j, GREY, version),
+        ]
+    source, target = (place(middle, 7) + 62j for middle, *_ in trees)
+    parts += [
+        dashes(source, source + 22j),
+        dashes(source + 22j, target + 22j),
+        pointer(target + 22j, target, BLUE),
+        label((source + target) / 2 + 40j, "only the keys that differ are sent", BLUE),
+    ]
+    save("merkle.svg", 330, parts)
 
 
 def draw_move() -> None:

@@ -22,7 +22,13 @@ def main() -> None:
     )
     arguments = parser.parse_args()
     drawings.draw_ring()
+    drawings.draw_gossip()
     drawings.draw_put()
+    drawings.draw_get()
+    drawings.draw_versions()
+    drawings.draw_hints()
+    drawings.draw_read_repair()
+    drawings.draw_merkle()
     drawings.draw_move()
     if arguments.quoit is not None:
         # Imported here, because the diagrams need none of this module's packages.

@@ -1,4 +1,4 @@
-//! The API of Amazon S3, over the buckets of the client library. `node/docs/objects.md` says what works and what is refused.
+//! The API of Amazon S3, over the buckets of the client library. `node/docs/s3.md` says what works and what is refused.
 //!
 //! A request passes these steps:
 //!

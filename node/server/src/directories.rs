@@ -1,5 +1,5 @@
-//! What a running node knows of its data directories: which shards they have, whether they work, and their free space (design,
-//! section 23).
+//! What a running node knows of its data directories: which shards they have, whether they work, and their free space
+//! (`internals/disks.md`).
 //!
 //! The program watches the directories, and carries out the orders of operators. The event loops stop their shards when a directory
 //! has failed, and report failures that their stores have met.

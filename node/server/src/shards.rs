@@ -1,4 +1,4 @@
-//! What the event loops of a node's shards share (design, section 22).
+//! What the event loops of a node's shards share (`internals/shards.md`).
 //!
 //! Each shard has an event loop, a transport and a storage worker of its own. The loops send each other [`Post`]: the letters of
 //! their cores, and the answers for clients that are connected to another shard. The loop of the first shard also has gossip,

@@ -19,6 +19,8 @@ use quoit_server::directories::{Directories, Directory};
 use quoit_server::metrics::Metrics;
 use quoit_server::transport::TransportStats;
 
+use crate::generated_page;
+
 fn read(name: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboards").join(name);
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
@@ -329,17 +331,13 @@ fn a_series_that_is_not_exported_is_found() {
 #[test]
 fn the_manual_has_every_metric() {
     const HEAD: &str = "| metric | type | labels | meaning |\n|---|---|---|---|\n";
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
     let page = fs::read_to_string(path).expect("the page exists");
-    let (before, rest) = page.split_once(HEAD).expect("the page has the table");
-    let (written, after) = rest.split_at(rest.find("\n\n").map_or(rest.len(), |end| end + 1));
+    let (prose, _) = page.split_once(HEAD).expect("the page ends with the table");
     let rows: BTreeSet<String> = text().split("# HELP ").skip(1).map(row_of).collect();
-    let rows = String::from_iter(rows);
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(path, [before, HEAD, &rows, after].concat()).expect("the page is writable");
-    } else {
-        assert!(written == rows, "{path} is outdated: run this test with UPDATE_DOCS=1");
-    }
+    generated_page::assert_is_current(path, &[prose, HEAD, &String::from_iter(rows)].concat());
+    let exported = exported();
+    assert_eq!(named(prose).difference(&exported).next(), None, "no node has this series");
 }
 
 /// The manual's row for a metric, from its lines in `/metrics` after `# HELP`.
@@ -359,6 +357,7 @@ fn row_of(metric: &str) -> String {
         // The values of these labels differ between clusters.
         "commit" | "datacenter" | "directory" | "member" | "peer" | "shard" | "table_id"
         | "target" | "version" => Some(format!("`{label}`")),
+        "pool" => Some(format!("`{label}`, such as connections")),
         "operation" if name.starts_with("quoit_api_") => {
             Some(format!("`{label}`, such as PutItem"))
         }

@@ -8,7 +8,6 @@ pub(crate) mod client;
 mod conditions;
 mod datacenters;
 mod dynamodb;
-mod examples;
 mod indexes;
 mod keys;
 mod objects;
@@ -24,9 +23,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-use quoit_sandbox::{
-    LIMIT, Launcher, Signal, Up, fails, has_programs, succeeds, until, until_async, wanted,
-};
+use quoit_sandbox::{LIMIT, Launcher, Signal, Up, fails, succeeds, until, until_async, wanted};
 
 use crate::{PROGRAM, cluster, shared_cluster};
 use client::{Answer, ask};

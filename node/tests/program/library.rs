@@ -111,12 +111,3 @@ fn a_session_reads_its_own_writes_at_level_one() {
     }
     client.close();
 }
-
-/// The example is compiled with the tests, so the README's lines are too.
-#[test]
-fn the_rust_in_the_readme_is_part_of_an_example() {
-    let example = include_str!("../../../client/examples/levels.rs").replace("\n    ", "\n");
-    let (_, rest) = include_str!("../../../README.md").split_once("```rust\n").expect("a block");
-    let (shown, _) = rest.split_once("```").expect("the block ends");
-    assert!(example.contains(shown), "{shown}");
-}

@@ -1,4 +1,4 @@
-//! Marks: the seats that may lack fragments (section 26 of the design).
+//! Marks: the seats that may lack fragments (`internals/erasure-coding.md`).
 //!
 //! A fragment has one replica, so no refill and no move can bring a lost one back. Instead, its seat is marked, and a coder computes
 //! the fragment from the others. Marks are in the cluster record and name seats, so restarts and moves keep them.

@@ -1,4 +1,4 @@
-//! **Rescaling**: a change of a table's N, while the table is in use (design, section 17).
+//! **Rescaling**: a change of a table's N, while the table is in use (`internals/rescaling.md`).
 //!
 //! Each virtual node gains or loses one replica at a time. Such a **step** is a move that concerns one table only: the owner
 //! of the next seat is a learner ([`RunningMove`](super::RunningMove)), or the owner of the last seat is closed

@@ -1,5 +1,5 @@
 //! The **history** of a table: the values that writes have replaced, from which the table can be restored as it was at a point in
-//! time (section 30 of the design). Users know it as point-in-time recovery.
+//! time (`internals/history.md`). Users know it as point-in-time recovery.
 //!
 //! A history gets the events of its table like a feed, but has a hidden table of its own. So feeds come and go beside it.
 

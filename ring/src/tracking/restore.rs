@@ -1,4 +1,4 @@
-//! The restore of a table to a point in time, as the cluster record has it (section 30 of the design).
+//! The restore of a table to a point in time, as the cluster record has it (`internals/history.md`).
 //!
 //! The new table carries the restore, so any node can do the work.
 //!

@@ -514,7 +514,7 @@ fn only_the_code_that_creates_tables_reads_their_replication() {
     }
 }
 
-/// The ways in which a file of `node/core` reaches more state than it is lent (`design.md`, section 2).
+/// The ways in which a file of `node/core` reaches more state than it is lent (`internals/core.md`).
 fn overreaches(name: &Path, text: &str) -> Vec<&'static str> {
     let module = name.with_extension("");
     let borrowers = ["src/coordinator", "src/repair", "src/membership"];

@@ -39,7 +39,7 @@ struct Shared {
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogError {
     /// Files of bugs are wrong, or do not fit the sources. Each line names a file, and says what to do.
-    #[error("{}\n(see \"Planted bugs\" in node/docs/testing.md)", .0.join("\n"))]
+    #[error("{}\n(see \"Planted bugs\" in node/docs/internals/testing.md)", .0.join("\n"))]
     Invalid(Vec<String>),
     /// No bug has the name that the user gave.
     #[error("there is no bug {name:?}: choose from {}", known.join(", "))]

@@ -5,7 +5,7 @@
 //! and builds the copy once. Each edit has a switch, and the environment variable [`SWITCH`] turns on one bug for a
 //! process. The program `quoit-planted` then checks that each bug is found ([`search`]).
 //!
-//! `node/docs/testing.md` says how to add a bug.
+//! `node/docs/internals/testing.md` says how to add a bug.
 
 mod bug;
 mod catalog;

@@ -1,6 +1,6 @@
 //! Datacenters that count separately: where the machines are, and what each level promises.
 //!
-//! The promises are written by hand, as in the table of `node/docs/promises.md`. They must not use `quoit_ring::Quorum`,
+//! The promises are written by hand, as in the table of `node/docs/guarantees.md`. They must not use `quoit_ring::Quorum`,
 //! which the runs are to check.
 
 use quoit_ring::Level;

@@ -4,7 +4,7 @@
 //!
 //! Some bugs need several conditions at once, which a random mix rarely produces. Therefore the
 //! remainder of the seed selects a focus, which changes the mixed run ([`super::focus`]), or one of
-//! the special kinds ([`Kind`]). The table in `node/docs/testing.md` lists both.
+//! the special kinds ([`Kind`]). The table in `node/docs/internals/testing.md` lists both.
 
 use super::alterations::alter_tables;
 use super::cluster::{

@@ -1,4 +1,4 @@
-//! When machines may lose data, and which tables a loss may have harmed, by the promises of `node/docs/promises.md`.
+//! When machines may lose data, and which tables a loss may have harmed, by the promises of `node/docs/guarantees.md`.
 //!
 //! No store can keep a write whose only copies are destroyed. So at each loss, the world asks for each table whether
 //! its levels allow that the lost machines alone have a write. If so, the table is **exposed**: the checkers stop

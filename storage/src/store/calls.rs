@@ -1,4 +1,4 @@
-//! What a replica remembers about calls outside of their keys (section 16 of the design).
+//! What a replica remembers about calls outside of their keys (`internals/items.md`).
 //!
 //! - A **receipt** says that the replica has stored a state with a call. It has no record of its own in the log: the replay derives it
 //!   from the state. So no crash leaves one of the two without the other.

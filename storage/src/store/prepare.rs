@@ -318,7 +318,7 @@ impl Writer {
             return Err(MutationOutcome::Corrupt);
         }
         let actor = version.dot.actor;
-        // The safety rule of section 4 of the design: an actor whose earlier dots were forgotten makes no more. A
+        // The safety rule of `internals/versions.md`: an actor whose earlier dots were forgotten makes no more. A
         // `latest` table is exempt, because its vectors claim no dot but the one that they hold.
         let claims = policy == ConflictPolicy::Siblings;
         if claims && self.lost_actors.contains(&actor) {

@@ -1,4 +1,4 @@
-//! What the list of changes says about calls beside their names (section 16 of the design). Both kinds of entry look like changes, so
+//! What the list of changes says about calls beside their names (`internals/items.md`). Both kinds of entry look like changes, so
 //! states keep their encoding, and earlier releases carry the entries along.
 //!
 //! - The **border** has the time from which the listed changes are **open**: no state with them is known to be decided. Replicas write

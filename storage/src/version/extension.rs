@@ -1,5 +1,5 @@
 //! The extension: what the state of a key in a `register` table has beside its value, for feeds, indexes and transactions
-//! (sections 20 and 21 of the design).
+//! (`internals/feeds.md`, `internals/transactions.md`).
 //!
 //! The extension is a part of the pair, so it travels with the state through rounds, repair and moves. Digests hash only the key
 //! and the dot. So only a new ballot may change an extension.
@@ -17,7 +17,7 @@ pub struct Extension {
     pub stamp: Option<Stamp>,
     /// Without a stamp: the floor under which the first of these rounds has found the key absent. Otherwise zero.
     pub absent_under: HybridTime,
-    /// The cut time of the write that the key holds (section 30 of the design); zero unless the table had a history then.
+    /// The cut time of the write that the key holds (`internals/history.md`); zero unless the table had a history then.
     pub cut: WallTime,
     /// The latest cut time of the transactions that have only read the key since that write; zero if there is none.
     pub read_until: WallTime,

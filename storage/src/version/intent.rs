@@ -1,4 +1,4 @@
-//! Intents: what a transaction leaves in the state of each of its keys, from the prepare to the release (section 21 of the design).
+//! Intents: what a transaction leaves in the state of each of its keys, from the prepare to the release (`internals/transactions.md`).
 
 use bytes::Bytes;
 use quoit_ring::{HybridTime, NodeId, TableId};

@@ -1,4 +1,4 @@
-//! Detects at the start of a node whether its disk has lost data (design, section 6).
+//! Detects at the start of a node whether its disk has lost data (`internals/record.md`).
 //!
 //! A disk that was wiped, or replaced by an older copy, does not show what it has lost. Its node would treat writes
 //! that it has acknowledged as absent, and might vote against its own votes. The other members can tell: with each

@@ -1,4 +1,4 @@
-//! Finds in the state of a key the value that the key had at a point in time (section 30 of the design).
+//! Finds in the state of a key the value that the key had at a point in time (`internals/history.md`).
 
 use bytes::Bytes;
 use quoit_ring::WallTime;

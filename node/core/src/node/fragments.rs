@@ -1,4 +1,4 @@
-//! Losses of fragments (section 26 of the design). No other replica has a fragment, so a lost or damaged one becomes absent, and the
+//! Losses of fragments (`internals/erasure-coding.md`). No other replica has a fragment, so a lost or damaged one becomes absent, and the
 //! record gets a mark for its seat. A coder does the rest, through the client API.
 
 use quoit_ring::layout::Mark;

@@ -1,4 +1,4 @@
-//! Holds the requests of clients to the quotas of their tables (section 28 of the design).
+//! Holds the requests of clients to the quotas of their tables (`internals/quotas.md`).
 //!
 //! Only the node that a client asks does so. Forwarded requests, repair, moves and the work of feeds are never refused for a quota.
 

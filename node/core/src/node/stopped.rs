@@ -1,4 +1,4 @@
-//! A shard whose data directory has failed, while the other shards of its member go on (design, section 23).
+//! A shard whose data directory has failed, while the other shards of its member go on (`internals/disks.md`).
 //!
 //! For its peers, such a **stopped** shard is like a member that is down: it sends [`Stopped`] in place of pings, and they treat it
 //! as disconnected. It neither answers as a replica nor votes, and it stores nothing. But it keeps its connections, because the

@@ -1,4 +1,4 @@
-//! Refilling: when a replica that has lost data counts again (design, section 6). That is decided for each virtual
+//! Refilling: when a replica that has lost data counts again (`internals/record.md`). That is decided for each virtual
 //! node and each placement separately, so a table that cannot be refilled delays only tables with the same placement.
 //!
 //! After a loss the store distrusts its data (see `quoit_storage::store`): the replica accepts writes and repairs,

@@ -1,6 +1,6 @@
 //! Settle rounds: find a time up to which all replicas of a virtual node hold the same, so that traces of deletions
-//! up to this time can be garbage-collected. Such a time is stored as the virtual node's **floor** (design, section
-//! 8).
+//! up to this time can be garbage-collected. Such a time is stored as the virtual node's **floor**
+//! (`internals/repair.md`).
 //!
 //! **An example.** A virtual node has the replicas A, B and C. A is the first primary, and leads. The key `k` had the
 //! value `v`, written with the dot 10. It was deleted with the dot 20 while C could not be reached, so A and B hold a

@@ -1,4 +1,4 @@
-//! The fences that this node knows, and its permits to skip promises (section 16 of the design).
+//! The fences that this node knows, and its permits to skip promises (`internals/items.md`).
 //!
 //! A round without promises asks no replica for fences. So each node fetches the fences of its peers once a second. A complete report is a
 //! **permit** for the ballots of the next moments, and a round needs the permits of a majority. A repetition takes a ballot above the

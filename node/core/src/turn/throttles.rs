@@ -1,4 +1,4 @@
-//! This shard's share of the rate of each table with a quota (section 28 of the design).
+//! This shard's share of the rate of each table with a quota (`internals/quotas.md`).
 //!
 //! Each table has a token bucket that may go into debt: a request is admitted whatever it costs, and later ones wait until that is
 //! paid. So no request is too large for a rate, and the size of an answer can be charged when it is known.

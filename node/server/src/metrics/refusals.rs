@@ -46,7 +46,7 @@ impl Refusals {
         let recent = latest.iter().filter(|(_, (at, _))| at.elapsed() < REPORTED);
         let text = |(pool, (_, client)): (&&str, &(Instant, String))| {
             format!(
-                "it has refused {client:?} in the last minute, which has its share of the {pool}: have that client send less at a time, or see \"Pools\" in limits.md"
+                "it has refused {client:?} in the last minute, which has its share of the {pool}: have that client send less at a time, or see \"Pools\" in reference/limits.md"
             )
         };
         recent.map(text).collect()

@@ -1,7 +1,11 @@
-//! Generates the tables of `node/docs/configuration.md`, and compares them with the page.
+//! Generates the tables of `node/docs/reference/settings.md`, and compares them with the page.
 //!
 //! The parser is the only list of the settings. Its errors name the sections, their settings and the allowed values, so
 //! this module gives it wrong files and reads the errors. Only the meanings and the order of the rows come from the page.
+
+#[path = "../../../tests/program/generated_page.rs"]
+mod generated_page;
+mod limits;
 
 use std::fmt::Write;
 use std::fs;
@@ -12,7 +16,7 @@ use toml::{Table, Value};
 use super::{minimal, parse, with};
 use crate::reload::RELOADED;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/configuration.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/settings.md");
 /// A name that resembles no section, setting or value, so that an error lists all instead of suggesting one.
 const UNKNOWN: &str = "qqq";
 /// The values of a setting whose entries are sections, such as `[[cluster.members]]`.
@@ -48,15 +52,14 @@ const DEFAULTS_IN_WORDS: &[(&str, &str)] = &[
     ("storage.poll_us", "`1000`; `0` with a quota of processor time"),
     (
         "limits.memory_mib",
-        "three quarters of the cgroup's limit, or [a quarter of a large host](limits.md#memory), or `0`",
+        "three quarters of the cgroup's limit, or a quarter of a large host, or `0`",
     ),
     ("repair.busy_mib_per_second", "as `mib_per_second`"),
 ];
 
 #[test]
 fn the_manual_has_every_setting_of_a_node() {
-    let written = fs::read_to_string(PAGE).unwrap();
-    let mut page = written.clone();
+    let mut page = fs::read_to_string(PAGE).unwrap();
     for section in sections() {
         let heading = match section.contains('.') {
             true => format!("[[{section}]]"),
@@ -66,12 +69,7 @@ fn the_manual_has_every_setting_of_a_node() {
         let generated = generated_rows(&section, &page[rows.clone()]);
         page.replace_range(rows, &generated);
     }
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        fs::write(PAGE, &page).unwrap();
-    } else {
-        let difference = written.lines().zip(page.lines()).find(|(old, new)| old != new);
-        assert_eq!(difference, None, "{PAGE} is outdated: run this test with UPDATE_DOCS=1");
-    }
+    generated_page::assert_is_current(PAGE, &page);
     let unexplained = page.lines().find(|line| line.contains("` |  |"));
     assert_eq!(unexplained, None, "write the meaning into {PAGE}");
 }

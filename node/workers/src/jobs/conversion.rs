@@ -1,4 +1,4 @@
-//! Converts chunks into fragments (section 26 of the design). A node takes the virtual nodes whose first seat it has. A conversion
+//! Converts chunks into fragments (`internals/erasure-coding.md`). A node takes the virtual nodes whose first seat it has. A conversion
 //! needs all seats, so nobody stands in for a node that is down.
 
 use std::sync::Arc;

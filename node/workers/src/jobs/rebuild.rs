@@ -1,4 +1,4 @@
-//! Rebuilds lost fragments (section 26 of the design). A node takes the virtual nodes in which it is the first marked owner that is up.
+//! Rebuilds lost fragments (`internals/erasure-coding.md`). A node takes the virtual nodes in which it is the first marked owner that is up.
 
 use std::sync::Arc;
 use std::time::Duration;

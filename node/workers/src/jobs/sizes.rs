@@ -1,4 +1,4 @@
-//! Adds up the sizes of the tables that have a limit, and marks those as full that have reached it (section 28 of the design).
+//! Adds up the sizes of the tables that have a limit, and marks those as full that have reached it (`internals/quotas.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a round does so that the calls of SDKs are made once (section 16 of the design).
+//! What a round does so that the calls of SDKs are made once (`internals/items.md`).
 //!
 //! The promises do all the work. They store the **fence** of a repetition, name the fences that end earlier attempts, and bring the
 //! **receipts** that tell whether one of these has made the call.

@@ -1,4 +1,4 @@
-//! The part of a round in the history of a table: cut times, and reads of the past (section 30 of the design).
+//! The part of a round in the history of a table: cut times, and reads of the past (`internals/history.md`).
 
 use quoit_protocol::Sibling;
 use quoit_ring::tracking::History;
