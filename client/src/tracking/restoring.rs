@@ -12,8 +12,8 @@ use crate::{Client, NewKind, NewTable, TableChangeError};
 impl NewTable {
     /// A table that the nodes fill with the values that `source` had at a time, or at the latest possible one.
     ///
-    /// It has the kind, the replicas, the indexes and the DynamoDB settings of the source. It has no feed and no point-in-time recovery, and its values
-    /// do not expire.
+    /// It has the kind, the replicas, the indexes and the DynamoDB settings of the source. It has no feed and no point-in-time
+    /// recovery, and its values do not expire.
     pub fn restored(name: &str, source: &Table, at: Option<WallTime>) -> Self {
         let options = TableOptions {
             replication: source.replicas_max(),
