@@ -1,7 +1,7 @@
 //! The drivers of a Quoit node: they execute the decisions of the core ([`quoit_core`]) with tokio, quinn and the disk,
 //! and report what happens in metrics, spans and the audit log.
 //!
-//! Begin with [`event_loop`], which connects the core to [`transport`] and [`storage_worker`]. `node/docs/internals/README.md` shows
+//! Begin with [`event_loop`], which connects the core to [`transport`] and [`storage_worker`]. `node/docs/internals/code.md` shows
 //! the path of one write through the code. A node with several [`shards`] has these three parts for each.
 //!
 //! **Absent by design:** the configuration file, the client library and the endpoints. The program passes settings in, and

@@ -100,7 +100,9 @@ impl History {
         let before = |period_ms| WallTime(now.0.saturating_sub(period_ms));
         let by_shorter = self.shorter.map(|(period_ms, until)| before(period_ms).min(until));
         let earliest = self.since.max(before(self.period_ms)).max(by_shorter.unwrap_or_default());
-        (self.phase == Phase::Active).then_some(Window { earliest, latest: now.max(earliest) })
+        // The writes since the last restore have this cut time, or a later one.
+        let latest = now.max(earliest).max(WallTime(self.closed.0.saturating_add(1)));
+        (self.phase == Phase::Active).then_some(Window { earliest, latest })
     }
 
     /// Stored values keep their expiry, so after a longer period is set, the window grows only as time passes.

@@ -1,7 +1,7 @@
 //! How this node's wall clock compares with those of its peers. `NodeCore::check_clock` updates the result from the
 //! readings in [`super::liveness`].
 
-use quoit_ring::{CorrectedClock, HybridTime};
+use quoit_ring::{CorrectedClock, HybridTime, WallTime};
 
 use crate::time::Now;
 
@@ -9,10 +9,16 @@ use crate::time::Now;
 const ROUNDING_MS: u64 = 2;
 /// How much further than its reading a peer's clock may be ahead, in milliseconds: pings take time to arrive.
 const PING_DELAY_MS: u64 = 25;
+/// How far a ballot may be ahead of the corrected clock and still be a cut time, in milliseconds. Clocks differ by less. After a
+/// restart or a change of coordinators, ballots are up to 10 s ahead, and a restore would miss the writes of these seconds.
+pub(crate) const CUT_LEAD_MS_MAX: u64 = 250;
+
 /// The result of the last comparison of wall clocks.
 pub(crate) struct WallClocks {
     /// The wall clock, corrected by the clocks of the peers. It decides when values expire.
     pub(crate) corrected: CorrectedClock,
+    /// The latest time that the corrected clock has shown before a correction.
+    shown: WallTime,
     /// Correction from this node's wall clock to the median of its peers, in ms; 0 while the difference is within
     /// `clock_offset_ms_max`.
     pub(crate) correction_ms: i64,
@@ -33,12 +39,28 @@ impl WallClocks {
     pub(crate) fn new(ahead_ms: i64, has_started_late: bool) -> Self {
         Self {
             corrected: CorrectedClock::new(ahead_ms),
+            shown: WallTime(0),
             correction_ms: 0,
             problem: None,
             fastest_ahead_ms: i64::MIN,
             checked_ahead_ms: ahead_ms,
             has_started_late,
         }
+    }
+
+    /// Corrects the corrected clock by these readings: see [`CorrectedClock::correct`].
+    pub(crate) fn correct(&mut self, ahead_ms: Vec<i64>, now: Now) {
+        self.shown = self.latest_shown(now);
+        self.corrected.correct(ahead_ms);
+    }
+
+    /// No write so far has a later cut time, also if the clocks were set back. The corrected clocks of other nodes may be a little ahead.
+    pub(crate) fn latest_cut(&self, now: Now) -> WallTime {
+        WallTime(self.latest_shown(now).0.saturating_add(2 * CUT_LEAD_MS_MAX))
+    }
+
+    fn latest_shown(&self, now: Now) -> WallTime {
+        self.shown.max(self.corrected.read(now.instant.0 / 1_000))
     }
 
     /// The latest time that the wall clock of any node may show.

@@ -67,7 +67,7 @@ impl NodeCore {
         let walls_ahead_ms = self.cluster.liveness.walls_ahead_ms(now);
         self.cluster.clocks.fastest_ahead_ms =
             walls_ahead_ms.iter().copied().max().unwrap_or(i64::MIN);
-        self.cluster.clocks.corrected.correct(walls_ahead_ms);
+        self.cluster.clocks.correct(walls_ahead_ms, now);
         self.cluster.clocks.correction_ms = if is_wrong { offset } else { 0 };
         self.cluster.clocks.problem = is_wrong.then(|| {
             format!(

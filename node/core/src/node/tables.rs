@@ -71,7 +71,9 @@ impl NodeCore {
             if let Some(problem) = self.cluster.clocks.problem.clone() {
                 return Err(not_done(FailureCode::NotServing, problem));
             }
-            time = time.max(turn!(self, now, effects).time().wall());
+            // Hybrid time is after all cut times too, but after a restart it is seconds ahead of them.
+            let hybrid = turn!(self, now, effects).time().wall();
+            time = time.max(hybrid.min(self.cluster.clocks.latest_cut(now)));
         }
         Ok(time)
     }

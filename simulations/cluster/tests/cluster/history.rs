@@ -47,13 +47,13 @@ impl Bank {
         time
     }
 
-    fn restoration(&mut self, at: WallTime) -> (String, TableChange) {
+    fn restoration(&mut self, at: impl Into<Option<WallTime>>) -> (String, TableChange) {
         self.calls += 1;
         let (name, options) =
             (format!("restored-{}", self.calls), options(ConflictPolicy::Register));
         let tracking = vec![TrackingChange::Restore {
             source: self.table,
-            at: Some(at),
+            at: at.into(),
             call: (self.calls, 1),
         }];
         (
@@ -69,6 +69,13 @@ impl Bank {
         // The nodes learn from pings that the others follow the record.
         self.world.run_ms(1_500);
         (id, self.restore_of(id))
+    }
+
+    /// The time to which a restore goes if it names none.
+    fn latest_restorable_time(&mut self) -> WallTime {
+        let (name, change) = self.restoration(None);
+        let id = self.world.table_by(&name, change);
+        self.restore_of(id).at
     }
 
     fn restore_of(&self, table: TableId) -> Restore {
@@ -199,6 +206,35 @@ fn writes_keep_their_times_while_a_restart_has_put_the_ballots_ahead() {
     assert!(bank.latest_time().wall().0 > second.0 + 1_000, "the ballots are ahead");
     assert_eq!(bank.past(first), ["first", "old"]);
     assert_eq!(bank.past(second), ["second", "second"]);
+}
+
+#[test]
+fn the_latest_time_is_the_present_while_a_restart_has_put_the_ballots_ahead() {
+    let mut bank = Bank::opened(12).with_history();
+    let (before, began_us) = (bank.mark(), bank.world.time_us());
+    bank.world.ids().into_iter().for_each(|id| bank.world.restart(id, false));
+    bank.world.run_ms(1_000);
+    for text in ["first", "second"] {
+        bank.write("a", text);
+        let at = bank.latest_restorable_time();
+        let present = before.0 + 300 + (bank.world.time_us() - began_us) / 1_000;
+        assert!(at.0 < present + 1_000, "{at:?} is ahead of {present}");
+        assert_eq!(bank.past(at), [text, "old"]);
+    }
+}
+
+#[test]
+fn the_latest_time_has_all_writes_although_the_clocks_were_set_back() {
+    let mut bank = Bank::opened(13).with_history();
+    bank.world.run_ms(10_000);
+    bank.write("a", "first");
+    bank.world.ids().into_iter().for_each(|id| bank.world.skew(id, -8_000));
+    bank.world.run_ms(3_000);
+    let first = bank.latest_restorable_time();
+    bank.write("a", "second");
+    let second = bank.latest_restorable_time();
+    assert_eq!(bank.past(first), ["first", "old"]);
+    assert_eq!(bank.past(second), ["second", "old"]);
 }
 
 #[test]

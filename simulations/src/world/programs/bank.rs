@@ -2,8 +2,8 @@
 //! them. Meanwhile a feed comes and goes.
 //!
 //! Invariant 69: a restored table has a prefix of each key's writes, with whole transactions and all that these have read. A write
-//! outside of transactions is in it exactly if its cut time is not after the point in time. That is the time of its dot, unless the dot
-//! is far ahead of the clocks.
+//! outside of transactions is in it exactly if its cut time is not after the point in time. That is the time of its dot. If the dot is
+//! far ahead of the clocks, it is the stored time, which must lie between the clocks and the dot.
 //!
 //! | keys | contents |
 //! |---|---|
@@ -18,10 +18,13 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, join4};
 use quoit_client::tracking::{Awaited, FeedOptions, History, LaneCount, TrackingChange, WaitError};
-use quoit_client::{Context, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
+use quoit_client::{Context, Key, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
+use quoit_ring::{HybridTime, TableId};
 
 use super::{Outcome, Program};
 use crate::plan::transactions::clock_error_ms;
+use crate::world::World;
+use crate::world::tracking::stored_key;
 
 pub(super) const TABLE: &str = "bank";
 const DAY: &str = "day";
@@ -164,12 +167,32 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
         if outcome.as_ref().is_err_and(|error| !error.class().is_unknown) {
             continue;
         }
-        let time = outcome.ok().map(|written| written.dot.time.wall());
-        let times = time.map(|it| (if it.0 <= slowest.0 + TIMELY_MS { it } else { slowest }, it));
+        let dot = outcome.ok().map(|written| written.dot.time);
+        let time = dot.map(HybridTime::wall);
+        let allowed = time.map(|it| (if it.0 <= slowest.0 + TIMELY_MS { it } else { slowest }, it));
+        let id = table.definition().id;
+        let stored = link.look(move |world, _| stored_cut(world, id, key, dot?)).await;
+        // A stored time that is not allowed must not excuse a wrong restore.
+        let exact =
+            stored.filter(|it| allowed.is_some_and(|(least, most)| (least..=most).contains(it)));
+        let times = exact.map(|it| (it, it)).or(allowed);
         let books = &mut *books.borrow_mut();
         books.writes.entry(key).or_default().push(Write { value, expires, times });
         books.moments.extend(time.map(|it| it.min(link.wall())));
     }
+}
+
+/// The cut time that the replicas have stored for a write; `None` if its round has made a later write too.
+fn stored_cut(
+    world: &World,
+    table: TableId,
+    key: &'static str,
+    dot: HybridTime,
+) -> Option<WallTime> {
+    let key = Key { partition: key.into(), sort: Default::default() };
+    let line = world.decisions.line(&stored_key(world.newest_record(), table, &key))?;
+    let mut extensions = line.states().filter_map(|state| state.version.extension.as_deref());
+    extensions.find(|it| it.stamp.is_some_and(|stamp| stamp.dot.time == dot)).map(|it| it.cut)
 }
 
 /// Turns the history on, the feed on and off, and begins restores.

@@ -5,11 +5,8 @@ use quoit_ring::tracking::History;
 use quoit_ring::{HybridTime, WallTime};
 
 use super::{Basis, Bookkeeping, Computed, Outcome, ValueMissing, Verdict};
+use crate::cluster::wall_clocks::CUT_LEAD_MS_MAX;
 use crate::coordinator::past::{Past, past_of};
-
-/// How far a ballot may be ahead of the corrected clock and still be a cut time, in milliseconds. Clocks differ by less. After a
-/// restart or a change of coordinators, ballots are up to 10 s ahead, and a restore would miss the writes of these seconds.
-const LEAD_MS_MAX: u64 = 250;
 
 impl Basis<'_> {
     /// The history, if the writes of this round get cut times.
@@ -25,7 +22,7 @@ impl Computed {
     pub(super) fn cut(&self, basis: &Basis<'_>) -> Option<WallTime> {
         let history = basis.history()?;
         // Unlike clocks, ballots keep the order of a client's writes to different keys.
-        let is_timely = basis.ballot.time <= basis.judged_at.plus_ms(LEAD_MS_MAX);
+        let is_timely = basis.ballot.time <= basis.judged_at.plus_ms(CUT_LEAD_MS_MAX);
         let time = if is_timely { basis.ballot.time } else { basis.judged_at };
         // Clocks can go back. The floor stands for the states of this key that were garbage-collected.
         let of_key = self.extension.as_ref().map(|it| it.cut.max(it.read_until));
