@@ -21,7 +21,7 @@ const RATE_MAX: f64 = 100_000.0;
 /// Maximum duration of a test or a matrix, in seconds.
 const TIME_MAX: u64 = 24 * 60 * 60;
 /// Number of stories.
-pub(crate) const STORIES: u8 = 5;
+pub(crate) const STORIES: u8 = 6;
 
 /// Test real clusters of Quoit under faults, and check the consistency of their answers.
 #[derive(Debug, Parser)]
@@ -38,7 +38,7 @@ pub(crate) enum Command {
     All(AllArguments),
     Planted(PlantedArguments),
     Stories(StoriesArguments),
-    /// List the workloads, nemeses, models, and the stories that `all` plays.
+    /// List the workloads, nemeses, models, and the tests that `all` runs.
     List,
     /// Check a history in a file: EDN, or JSON lines if the name ends with .jsonl.
     Check {
@@ -143,16 +143,16 @@ pub(crate) struct PlantedArguments {
     pub(crate) common: CommonArguments,
 }
 
-/// Play the stories of several datacenters (1 to 4) and of backups (5), and check each step. Needs root.
+/// Play the stories of several datacenters (1 to 4), of backups (5) and of a steady load (6), and check each step. Needs root.
 #[derive(Debug, Args)]
 pub(crate) struct StoriesArguments {
     /// Play only this story.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(STORIES)))]
     pub(crate) only: Option<u8>,
-    /// How long the story of backups repeats its faults, in seconds. Each fault occurs at least once.
+    /// Duration of the stories 5 and 6, in seconds. Each fault occurs at least once. The use of resources is judged from 7200 on.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
     pub(crate) time: u64,
-    /// Seed of the random choices in the story of backups [default: random, and printed].
+    /// Seed of the random choices in the stories 5 and 6 [default: random, and printed].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// The `quoit` program [default: the one beside this program].

@@ -91,8 +91,8 @@ fn list() {
     names::<Workload>("workloads");
     names::<Nemesis>("nemeses");
     names::<Model>("models");
-    println!("stories in `all`, as arguments of `test`:");
-    matrix::stories().for_each(|arguments| println!("  {arguments}"));
+    println!("the matrix of `all`, as arguments of `test`:");
+    matrix::arguments().for_each(|arguments| println!("  {arguments}"));
 }
 
 fn check(path: &Path, model: Model) -> Result<bool, Box<dyn Error>> {
@@ -154,6 +154,8 @@ async fn test_inside(
         Some(path) => Some(Program::find(Some(path.as_path())).await?),
         None => None,
     };
+    let begins_without_features =
+        !old_program.as_ref().unwrap_or(&program).has_command("transact").await;
     let seed = seed_or_random(arguments.seed);
     let name = format!("{}-{}", arguments.workload.name(), arguments.nemesis.name());
     let directory = new_directory(common.out.as_deref(), &format!("{name}-{seed}"))?;
@@ -170,6 +172,7 @@ async fn test_inside(
         network: common.network,
         program,
         old_program,
+        begins_without_features,
         directory: directory.clone(),
         plant: common.plant,
         shards: common.shards,

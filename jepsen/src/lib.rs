@@ -101,8 +101,9 @@
 //! form that Elle reads, and a cycle of dependencies is drawn with the reason for each edge. `all --transactions` runs both with every
 //! nemesis.
 //!
-//! `stories` plays what operators and clients do with several datacenters, step by step (`stories`). Its last story
-//! makes backups under faults of small disks, and compares each complete one with the history.
+//! `stories` plays what operators and clients do with several datacenters, step by step (`stories`). Another story
+//! makes backups under faults of small disks, and compares each complete one with the history. The last one keeps a cluster under a
+//! steady load for hours, and checks that its use of resources levels off.
 //!
 //! # What is checked
 //!

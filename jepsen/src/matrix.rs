@@ -89,6 +89,8 @@ const MATRIX: &[(Workload, Nemesis)] = &[
     (Workload::Index, Nemesis::Upgrade),
     (Workload::Bank, Nemesis::Upgrade),
     (Workload::DynamodbAdd, Nemesis::Upgrade),
+    (Workload::S3Object, Nemesis::Upgrade),
+    (Workload::ListAppend, Nemesis::Upgrade),
     (Workload::DynamodbItem, Nemesis::Pause),
     (Workload::ListAppend, Nemesis::Partition),
     (Workload::Bank, Nemesis::PowerCut),
@@ -187,7 +189,6 @@ pub(crate) fn run(arguments: &AllArguments, seed: u64) -> Result<bool, Box<dyn E
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
         .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
-        .filter(|(_, nemesis)| common.shards.is_none() || nemesis.allows_shards())
         .filter(|(_, it)| {
             it.disks() != DiskKind::Several || common.shards.is_none_or(|it| it >= DIRECTORIES)
         })
@@ -261,10 +262,10 @@ fn stands_for(chosen: Workload, workload: Workload) -> bool {
     chosen == workload || (chosen, workload) == (Workload::Index, Workload::Watch)
 }
 
-/// The arguments of `test` for each story of the matrix.
-pub(crate) fn stories() -> impl Iterator<Item = String> {
-    MATRIX.iter().filter(|(_, nemesis)| nemesis.is_story()).map(|(workload, nemesis)| {
-        let chosen = ["--nemesis", &nemesis.name(), "--workload", workload.name()].join(" ");
+/// The arguments of `test` for each test of the matrix.
+pub(crate) fn arguments() -> impl Iterator<Item = String> {
+    MATRIX.iter().map(|(workload, nemesis)| {
+        let chosen = ["--workload", workload.name(), "--nemesis", &nemesis.name()].join(" ");
         [&[&*chosen], placing(*workload, *nemesis)].concat().join(" ")
     })
 }
@@ -354,7 +355,7 @@ mod tests {
 
     #[test]
     fn each_story_is_played_with_register_tables_and_with_latest_ones() {
-        let played: Vec<_> = stories()
+        let played: Vec<_> = arguments()
             .map(|line| {
                 let parsed = Arguments::try_parse_from(format!("j test {line}").split(' '));
                 let Command::Test(test) = parsed.expect(&line).command else { panic!("{line}") };

@@ -12,7 +12,8 @@
 //! n1 <-- front of n2 <== n2 to n1 == back of n1 at n2 <-- n2
 //! ```
 //!
-//! Nodes identify each other by certificates alone, so the changed source addresses do not matter.
+//! Nodes identify each other by certificates alone, so the changed source addresses do not matter. Each shard has the
+//! next port, and talks only to the same shard of other nodes. So each port has its own fronts and backs.
 
 mod queue;
 
@@ -49,20 +50,24 @@ pub(crate) struct NodeAddresses {
 /// A running relay. It stops when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    shared: Arc<Shared>,
+    links: Arc<Links>,
+    ports: Vec<Arc<Port>>,
     tasks: JoinSet<()>,
 }
 
+/// The sockets for one port of all nodes.
 #[derive(Debug)]
-struct Shared {
+struct Port {
     nodes: Vec<NodeAddresses>,
     client: IpAddr,
     fronts: Vec<Arc<StdSocket>>,
     /// Backs by receiver and sender.
     backs: Vec<Vec<Arc<StdSocket>>>,
-    /// Directions of links by sender and receiver. The last index stands for all clients.
-    directions: Vec<Vec<Direction>>,
+    links: Arc<Links>,
 }
+
+/// Directions of links by sender and receiver. The last index stands for all clients.
+type Links = Vec<Vec<Direction>>;
 
 /// One direction of a link.
 #[derive(Debug)]
@@ -94,14 +99,42 @@ impl Destination {
 }
 
 impl Relay {
-    /// Starts a relay for the nodes. It forwards the packets of clients from ports of the address
-    /// `client`.
+    /// Starts a relay for a number of consecutive ports of the nodes. It forwards the packets of clients from ports of the
+    /// address `client`.
     ///
     /// # Errors
     /// If a front is in use, or an address does not belong to this host.
-    pub(crate) fn start(nodes: Vec<NodeAddresses>, client: IpAddr, seed: u64) -> io::Result<Self> {
+    pub(crate) fn start(
+        nodes: &[NodeAddresses],
+        port_count: u16,
+        client: IpAddr,
+        seed: u64,
+    ) -> io::Result<Self> {
         let count = nodes.len();
-        let mut tasks = JoinSet::new();
+        let direction = |from: usize, to: usize| Direction {
+            queue: Mutex::new(Queue::new(seed ^ ((from as u64) << 40 | (to as u64) << 32))),
+            changed: Notify::new(),
+        };
+        let links: Links =
+            (0..=count).map(|from| (0..=count).map(|to| direction(from, to)).collect()).collect();
+        let mut relay = Self { links: Arc::new(links), ports: Vec::new(), tasks: JoinSet::new() };
+        for from in 0..=count {
+            for to in (0..=count).filter(|to| *to != from) {
+                relay.tasks.spawn(drive(Arc::clone(&relay.links), from, to));
+            }
+        }
+        for offset in 0..port_count {
+            let moved = |address: SocketAddr| (address.ip(), address.port() + offset).into();
+            let port_of = |node: &NodeAddresses| NodeAddresses {
+                listen: moved(node.listen),
+                front: moved(node.front),
+            };
+            relay.add_port(nodes.iter().map(port_of).collect(), client)?;
+        }
+        Ok(relay)
+    }
+
+    fn add_port(&mut self, nodes: Vec<NodeAddresses>, client: IpAddr) -> io::Result<()> {
         let mut fronts = Vec::new();
         let mut readers = Vec::new();
         for node in &nodes {
@@ -110,7 +143,7 @@ impl Relay {
             readers.push(reader);
         }
         let (mut backs, mut answers) = (Vec::new(), Vec::new());
-        for to in 0..count {
+        for to in 0..nodes.len() {
             let mut senders = Vec::new();
             for (from, node) in nodes.iter().enumerate() {
                 let (sender, reader) = open((node.front.ip(), 0).into())?;
@@ -119,36 +152,25 @@ impl Relay {
             }
             backs.push(senders);
         }
-        let direction = |from: usize, to: usize| Direction {
-            queue: Mutex::new(Queue::new(seed ^ ((from as u64) << 40 | (to as u64) << 32))),
-            changed: Notify::new(),
-        };
-        let directions =
-            (0..=count).map(|from| (0..=count).map(|to| direction(from, to)).collect()).collect();
-        let shared = Arc::new(Shared { nodes, client, fronts, backs, directions });
+        let port = Arc::new(Port { nodes, client, fronts, backs, links: Arc::clone(&self.links) });
         for (at, reader) in readers.into_iter().enumerate() {
-            tasks.spawn(read_front(Arc::clone(&shared), reader, at));
+            self.tasks.spawn(read_front(Arc::clone(&port), reader, at));
         }
         for (node, peer, reader) in answers.into_iter().filter(|(to, from, _)| to != from) {
-            let destination = Destination {
-                socket: Arc::clone(&shared.fronts[node]),
-                to: shared.nodes[peer].listen,
-            };
-            tasks.spawn(read_back(Arc::clone(&shared), reader, (node, peer), destination));
+            let destination =
+                Destination { socket: Arc::clone(&port.fronts[node]), to: port.nodes[peer].listen };
+            self.tasks.spawn(read_back(Arc::clone(&port), reader, (node, peer), destination));
         }
-        for from in 0..=count {
-            for to in (0..=count).filter(|to| *to != from) {
-                tasks.spawn(drive(Arc::clone(&shared), from, to));
-            }
-        }
-        Ok(Self { shared, tasks })
+        self.ports.push(port);
+        Ok(())
     }
 
     /// Stops the relay, and waits until its fronts are free for another one.
     pub(crate) async fn stop(mut self) {
         self.tasks.shutdown().await;
         // The tasks for clients are aborted by those that have just ended, and hold the fronts a little longer.
-        let fronts: Vec<_> = self.shared.fronts.iter().map(Arc::downgrade).collect();
+        let fronts = self.ports.iter().flat_map(|port| &port.fronts);
+        let fronts: Vec<_> = fronts.map(Arc::downgrade).collect();
         drop(self);
         while fronts.iter().any(|front| front.strong_count() > 0) {
             tokio::task::yield_now().await;
@@ -157,17 +179,17 @@ impl Relay {
 
     /// The number of nodes, which is also the index that stands for all clients.
     pub(crate) fn clients(&self) -> usize {
-        self.shared.nodes.len()
+        self.links.len() - 1
     }
 
     /// Changes the conditions in one direction of a link.
     pub(crate) fn set(&self, from: usize, to: usize, change: impl FnOnce(&mut Conditions)) {
-        change(&mut self.shared.directions[from][to].queue().conditions);
+        change(&mut self.links[from][to].queue().conditions);
     }
 
     /// Removes all conditions. Packets that are already delayed still arrive at their time.
     pub(crate) fn clear(&self) {
-        for direction in self.shared.directions.iter().flatten() {
+        for direction in self.links.iter().flatten() {
             direction.queue().conditions = Conditions::default();
         }
     }
@@ -175,7 +197,7 @@ impl Relay {
     /// The counts of all directions together.
     pub(crate) fn counts(&self) -> Counts {
         let mut counts = Counts::default();
-        for direction in self.shared.directions.iter().flatten() {
+        for direction in self.links.iter().flatten() {
             counts.add(&direction.queue().counts);
         }
         counts
@@ -190,10 +212,10 @@ fn open(address: SocketAddr) -> io::Result<(Arc<StdSocket>, UdpSocket)> {
     Ok((Arc::new(socket), reader))
 }
 
-impl Shared {
+impl Port {
     /// Sends a packet at once, or queues or drops it as the conditions of the link say.
     fn forward(&self, from: usize, to: usize, packet: &[u8], destination: &Destination) {
-        let direction = &self.directions[from][to];
+        let direction = &self.links[from][to];
         if direction.queue().accept(packet, destination, Instant::now()) {
             destination.send(packet);
         } else {
@@ -213,36 +235,36 @@ async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> (usize, SocketAddr) {
 }
 
 /// Forwards what nodes and clients send to one node.
-async fn read_front(shared: Arc<Shared>, socket: UdpSocket, at: usize) {
-    let to = shared.nodes[at].listen;
+async fn read_front(port: Arc<Port>, socket: UdpSocket, at: usize) {
+    let to = port.nodes[at].listen;
     let mut clients: BTreeMap<SocketAddr, Destination> = BTreeMap::new();
     let mut answers = JoinSet::new();
     let mut buffer = vec![0; PACKET_BYTES_MAX];
     loop {
         let (length, source) = receive(&socket, &mut buffer).await;
         let packet = &buffer[..length];
-        if let Some(from) = shared.nodes.iter().position(|node| node.listen == source) {
-            let socket = Arc::clone(&shared.backs[at][from]);
-            shared.forward(from, at, packet, &Destination { socket, to });
+        if let Some(from) = port.nodes.iter().position(|node| node.listen == source) {
+            let socket = Arc::clone(&port.backs[at][from]);
+            port.forward(from, at, packet, &Destination { socket, to });
             continue;
         }
-        let from = shared.nodes.len();
+        let from = port.nodes.len();
         if !clients.contains_key(&source) && clients.len() < CLIENTS_MAX {
             // Without a socket the packet is dropped, and the client will send it again.
-            let Ok((socket, reader)) = open((shared.client, 0).into()) else { continue };
+            let Ok((socket, reader)) = open((port.client, 0).into()) else { continue };
             clients.insert(source, Destination { socket, to });
-            let destination = Destination { socket: Arc::clone(&shared.fronts[at]), to: source };
-            answers.spawn(read_back(Arc::clone(&shared), reader, (at, from), destination));
+            let destination = Destination { socket: Arc::clone(&port.fronts[at]), to: source };
+            answers.spawn(read_back(Arc::clone(&port), reader, (at, from), destination));
         }
         if let Some(destination) = clients.get(&source) {
-            shared.forward(from, at, packet, destination);
+            port.forward(from, at, packet, destination);
         }
     }
 }
 
 /// Forwards what a node answers to one other node, or to one client.
 async fn read_back(
-    shared: Arc<Shared>,
+    port: Arc<Port>,
     socket: UdpSocket,
     (node, peer): (usize, usize),
     destination: Destination,
@@ -251,15 +273,15 @@ async fn read_back(
     loop {
         let (length, source) = receive(&socket, &mut buffer).await;
         // Ignore packets from any other address: only the node knows this socket.
-        if source == shared.nodes[node].listen {
-            shared.forward(node, peer, &buffer[..length], &destination);
+        if source == port.nodes[node].listen {
+            port.forward(node, peer, &buffer[..length], &destination);
         }
     }
 }
 
 /// Sends the delayed packets of one direction when they are due.
-async fn drive(shared: Arc<Shared>, from: usize, to: usize) {
-    let direction = &shared.directions[from][to];
+async fn drive(links: Arc<Links>, from: usize, to: usize) {
+    let direction = &links[from][to];
     loop {
         let next = {
             let mut queue = direction.queue();
@@ -308,7 +330,7 @@ mod tests {
         let addresses = nodes.iter().zip(fronts);
         let addresses =
             addresses.map(|(node, front)| NodeAddresses { listen: address(node), front });
-        let relay = Relay::start(addresses.collect(), Ipv4Addr::LOCALHOST.into(), 1);
+        let relay = Relay::start(&Vec::from_iter(addresses), 1, Ipv4Addr::LOCALHOST.into(), 1);
         (relay.expect("the ports are free"), nodes, fronts)
     }
 

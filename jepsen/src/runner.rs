@@ -60,6 +60,8 @@ pub(crate) struct TestOptions {
     pub(crate) program: Program,
     /// The program of an earlier version with which the nodes begin.
     pub(crate) old_program: Option<Program>,
+    /// Whether that program knows neither schemas, feeds, indexes nor transactions.
+    pub(crate) begins_without_features: bool,
     pub(crate) directory: PathBuf,
     pub(crate) plant: Option<String>,
     pub(crate) shards: Option<u8>,
@@ -87,8 +89,7 @@ impl TestOptions {
             directory: self.directory.clone(),
             disks: self.nemesis.disks(),
             repair_interval_seconds: self.nemesis.repair_interval_seconds(),
-            // On a large host, the default is more than the one port that a relay forwards.
-            shards: self.shards.or(self.nemesis.disturbs_packets().then_some(1)),
+            shards: self.shards,
             seed: self.seed,
             plant: self.plant.clone(),
             is_network_disturbed: self.nemesis.disturbs_packets(),
@@ -217,9 +218,8 @@ pub(crate) async fn run(
 fn start_recorder(options: &TestOptions) -> Recorder {
     let recorder = Recorder::start();
     // Transactions are refused until all nodes are upgraded. The nemesis then says that they must succeed.
-    let awaits_upgrade = options.workload.has_transactions() && options.old_program.is_some();
-    // The client of the DynamoDB endpoint spoils attempts itself.
-    if options.fails_no_request() && !awaits_upgrade && !options.workload.uses_dynamodb() {
+    let awaits_upgrade = options.workload.has_transactions() && options.begins_without_features;
+    if options.fails_no_request() && !awaits_upgrade && !options.workload.spoils_requests() {
         recorder.nemesis(AVAILABLE, "no request may fail", "");
     }
     recorder
@@ -284,8 +284,8 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
     if workload == Workload::Volume {
         return Volume::create(client, name, table).await.map_err(ClusterError::program);
     }
-    // Old nodes know neither schemas nor tracked tables. After an upgrade, the observers turn the feed on.
-    let are_nodes_new = options.old_program.is_none();
+    // Otherwise the observers turn the feed on after the upgrade.
+    let are_nodes_new = !options.begins_without_features;
     let made = if workload.has_transactions() {
         create_tables(client, workload, table, are_nodes_new).await
     } else if workload.is_tracked() && are_nodes_new {

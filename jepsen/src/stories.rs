@@ -1,14 +1,16 @@
-//! The stories of several datacenters and of backups: what operators and clients do, with real processes in network
+//! The stories of several datacenters, of backups and of a steady load: what operators and clients do, with real processes in network
 //! namespaces. Each step has a check and a deadline.
 //!
 //! Each story has a cluster of its own. It is played in a process of its own, because the network belongs to the
 //! process.
 
+mod archive;
 mod backups;
 mod creation;
 mod cut;
 mod levels;
 mod replacement;
+mod steady;
 mod traffic;
 mod up;
 
@@ -40,6 +42,7 @@ const SUBJECTS: [&str; STORIES as usize] = [
     "a datacenter is cut off, burns, and is replaced",
     "writes cross to another datacenter once",
     "backups stay complete under flipped bits, full disks, kills and splits",
+    "memory, descriptors, disk space and lag level off under a steady load",
 ];
 /// Deadline for each step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
@@ -92,13 +95,15 @@ async fn play(number: u8, options: &StoriesArguments, seed: u64) -> Result<bool,
     let directory = new_directory(options.out.as_deref(), &format!("story-{number}"))?;
     let subject = SUBJECTS[usize::from(number) - 1];
     println!("story {number}: {subject}, files in {}", directory.display());
+    let time = Duration::from_secs(options.time);
     let story = async {
         match number {
             1 => creation::play(&program, &directory).await,
             2 => levels::play(&program, &directory).await,
             3 => cut::play(&program, &directory).await,
             4 => traffic::play(&program, &directory).await,
-            _ => backups::play(&program, &directory, Duration::from_secs(options.time), seed).await,
+            5 => backups::play(&program, &directory, time, seed).await,
+            _ => steady::play(&program, &directory, time, seed).await,
         }
     };
     let ended = tokio::select! {

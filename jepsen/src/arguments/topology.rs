@@ -99,8 +99,9 @@ impl TestArguments {
             {
                 Err(format!("s3-coded needs {CODED_NODES} members in one datacenter throughout"))
             }
-            nemesis if self.common.shards.is_some() && !nemesis.allows_shards() => {
-                Err(format!("{} works with one shard only: leave --shards out", nemesis.name()))
+            _ if self.common.shards > Some(1) && self.common.network == NetworkKind::Loopback => {
+                Err("on loopback, faults of the network reach one shard only: leave --shards out"
+                    .to_owned())
             }
             nemesis
                 if nemesis.disks() == DiskKind::Several
@@ -158,7 +159,7 @@ mod tests {
             ("set --nemesis addresses --network loopback", "leave --network out"),
             ("sloppy --nemesis replication", "another workload"),
             ("set --nemesis replication --nodes 4", "choose more --nodes"),
-            ("set --nemesis delay --shards 2", "leave --shards out"),
+            ("set --network loopback --shards 2", "leave --shards out"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {

@@ -25,7 +25,7 @@ pub(crate) enum Api {
 }
 
 /// Where the endpoint is, and how to authenticate there.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Endpoint {
     pub(crate) api: Api,
     /// The HTTP addresses of all hosts, also of those without a node.
@@ -75,15 +75,20 @@ impl Cluster {
         let arguments = ["token", "create", CLIENT, "--role", "admin"];
         let token = self.program.output(&self.client_directory, &arguments, READY_TIMEOUT).await?;
         let (id, secret) = (CLIENT.to_owned(), token.trim().to_owned());
-        let address = |at| {
-            if api == Api::S3 { self.network.s3_address(at) } else { self.network.http_address(at) }
+        let credentials = Credentials { id, secret, session_token: None };
+        Ok(Endpoint { api, addresses: self.addresses_of(api), tls, credentials })
+    }
+
+    /// The endpoint of another API, with the same access token.
+    pub(crate) fn other_api(&self, endpoint: &Endpoint, api: Api) -> Endpoint {
+        Endpoint { api, addresses: self.addresses_of(api), ..endpoint.clone() }
+    }
+
+    fn addresses_of(&self, api: Api) -> Vec<SocketAddr> {
+        let address = |at| match api {
+            Api::DynamoDb => self.network.http_address(at),
+            Api::S3 => self.network.s3_address(at),
         };
-        let addresses = (0..self.nodes.len()).map(address).collect();
-        Ok(Endpoint {
-            api,
-            addresses,
-            tls,
-            credentials: Credentials { id, secret, session_token: None },
-        })
+        (0..self.nodes.len()).map(address).collect()
     }
 }

@@ -18,6 +18,7 @@ use self::names::Names;
 use super::error::ClusterError;
 use super::namespaces;
 use super::program::run_with_input;
+use crate::nemesis::SHARDS_MAX;
 use crate::relay::{Conditions, Counts, NodeAddresses, Relay};
 
 /// Port on which nodes listen inside their namespaces.
@@ -167,12 +168,13 @@ impl Network {
 
     fn start_relay(&self) -> Result<Relay, ClusterError> {
         let addresses = |at| NodeAddresses { listen: self.listen(at), front: self.front(at) };
-        let nodes = (0..usize::from(self.nodes)).map(addresses).collect();
-        let client = match self.kind {
-            NetworkKind::Namespaces => host(NETWORK, CONTROL),
-            NetworkKind::Loopback => Ipv4Addr::LOCALHOST,
+        let nodes = Vec::from_iter((0..usize::from(self.nodes)).map(addresses));
+        let (client, ports) = match self.kind {
+            NetworkKind::Namespaces => (host(NETWORK, CONTROL), SHARDS_MAX),
+            // Further shards take any free port there.
+            NetworkKind::Loopback => (Ipv4Addr::LOCALHOST, 1),
         };
-        Relay::start(nodes, client.into(), self.seed).map_err(ClusterError::Relay)
+        Relay::start(&nodes, ports.into(), client.into(), self.seed).map_err(ClusterError::Relay)
     }
 
     async fn make_namespaces(&self) -> Result<(), ClusterError> {

@@ -251,9 +251,13 @@ impl Node {
         Some(status.to_string())
     }
 
+    /// The id of the node's process, unless the node was stopped.
+    pub(crate) fn process_id(&self) -> Option<u32> {
+        self.process.as_ref().and_then(Child::id)
+    }
+
     fn signal(&self, signal: Signal) {
-        let id = self.process.as_ref().and_then(Child::id);
-        let id = id.and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+        let id = self.process_id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         if let Some(id) = id {
             // An error means that the process has just ended.
             let _ = kill_process(id, signal);

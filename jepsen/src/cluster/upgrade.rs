@@ -24,13 +24,16 @@ impl Cluster {
     async fn nodes_without(&self, command: &str) -> Vec<usize> {
         let mut found = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {
-            let help = [command, "--help"];
-            let asked = node.program().output(&self.client_directory, &help, ANSWER_TIMEOUT);
-            if !node.runs(&self.program) && asked.await.is_err() {
+            if !node.runs(&self.program) && !node.program().has_command(command).await {
                 found.push(at);
             }
         }
         found
+    }
+
+    /// Whether a node still has the program of an earlier version.
+    pub(crate) fn has_old_node(&self) -> bool {
+        self.nodes.iter().any(|node| !node.runs(&self.program))
     }
 
     /// Restarts a node with the program that is tested, as operators do: it finishes its work first.

@@ -200,11 +200,6 @@ impl Nemesis {
         )
     }
 
-    /// Whether the nodes can have several shards. The relay knows one port of each node, and old nodes know no shards.
-    pub(crate) fn allows_shards(self) -> bool {
-        !self.disturbs_packets() && self != Self::Upgrade
-    }
-
     /// The kind of disk that the nodes need for these faults.
     pub(crate) fn disks(self) -> DiskKind {
         match self {
@@ -270,9 +265,9 @@ impl Nemesis {
         self == Self::Upgrade || self.is_story()
     }
 
-    /// Whether the workload spoils requests that must succeed. An upgrade checks only the effects of DynamoDB calls.
+    /// Whether the workload spoils requests that must succeed. An upgrade checks only the effects of calls of an endpoint.
     pub(crate) fn excludes(self, workload: Workload) -> bool {
-        let is_excepted = self == Self::Upgrade && workload.uses_dynamodb();
+        let is_excepted = self == Self::Upgrade && workload.uses_endpoint();
         self.fails_no_request() && workload.spoils_requests() && !is_excepted
     }
 

@@ -5,6 +5,9 @@ use super::Scene;
 use crate::checker::AVAILABLE;
 use crate::cluster::ClusterError;
 
+/// How long each mixture of old and new nodes serves, in milliseconds.
+const MIXED_MS: std::ops::Range<u64> = 8_000..16_000;
+
 /// Upgrades every node, and waits after each until the cluster has recovered. In between it checks that
 /// members can change exactly if all nodes know such changes. A second call is a rolling restart.
 ///
@@ -14,6 +17,9 @@ pub(super) async fn upgrade_in_turn(
     transacted: Option<&str>,
 ) -> Result<String, ClusterError> {
     for at in 0..scene.cluster.nodes.len() {
+        if scene.cluster.has_old_node() {
+            scene.sleep(MIXED_MS).await;
+        }
         let description = format!("{} is upgraded", scene.cluster.nodes[at].id());
         scene.recorder.fault_begins(&description);
         scene.cluster.upgrade(at).await?;

@@ -4,7 +4,6 @@
 //!
 //! No operator helps the cluster: after each fault, all nodes must take part in a complete backup again by themselves.
 
-mod archive;
 mod comparison;
 mod faults;
 mod writers;
@@ -14,11 +13,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use fastrand::Rng;
-use quoit_client::ClientBuilder;
 
-use self::archive::{Archive, Backup};
 use self::faults::Faults;
 use self::writers::Writers;
+use super::archive::{Archive, Backup};
 use super::up::Up;
 use super::{cluster_options, step, wrong};
 use crate::cluster::{Cluster, ClusterError, ClusterOptions, DiskKind, NetworkKind, Program, file};
@@ -110,8 +108,7 @@ async fn check(
     writes: &[Call<'_>],
 ) -> Result<(), ClusterError> {
     archive.restore(backup, target).await?;
-    let builder = ClientBuilder::from_directory(target.client()).map_err(wrong)?;
-    let restored = writers::read_all(&builder.connect().await.map_err(wrong)?).await?;
+    let restored = writers::read_all(&target.connect().await?).await?;
     let time = backup.time.duration_since(began).map_err(wrong)?;
     match comparison::anomalies(writes, time, &restored).as_slice() {
         [] => Ok(()),

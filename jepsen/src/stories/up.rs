@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use quoit_client::{Client, ClientBuilder};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::{COMMAND_TIMEOUT, eventually};
+use super::{COMMAND_TIMEOUT, eventually, wrong};
 use crate::cluster::{ClusterError, Program, file};
 
 /// A running `quoit up`. Its nodes end when this value is dropped.
@@ -46,6 +47,11 @@ impl Up {
     /// The directory with the configuration and the certificate of clients.
     pub(super) fn client(&self) -> PathBuf {
         self.directory.join("client")
+    }
+
+    pub(super) async fn connect(&self) -> Result<Client, ClusterError> {
+        let builder = ClientBuilder::from_directory(self.client()).map_err(wrong)?;
+        builder.connect().await.map_err(wrong)
     }
 
     /// Stops the nodes, and deletes their files. The ports are free afterwards.

@@ -1,7 +1,7 @@
 //! What the workloads with transactions have in common: their tables, and how transactions end.
 //!
-//! The workload's table has a schema, so that the nodes can compute new items themselves. Old nodes know no schemas, so a rolling
-//! upgrade has a plain table, whose values the clients read and replace.
+//! The workload's table has a schema, so that the nodes can compute new items themselves. A rolling upgrade from nodes without
+//! schemas has a plain table, whose values the clients read and replace.
 
 use quoit_client::items::{AttributeValue, Item};
 use quoit_client::transaction::{Obstacle, TransactionError};

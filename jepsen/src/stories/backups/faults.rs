@@ -6,11 +6,11 @@ use fastrand::Rng;
 use quoit_client::Client;
 use tokio::time::{Instant, sleep};
 
-use super::archive::Archive;
 use super::writers::Writers;
 use crate::cluster::{Cluster, ClusterError, DISK_BYTES, file};
 use crate::nemesis::{Scene, disk, split};
 use crate::recorder::Recorder;
+use crate::stories::archive::Archive;
 use crate::stories::{COMMAND_TIMEOUT, PATIENCE, PAUSE, eventually, step, table, wrong};
 
 /// Duration of a fault, in milliseconds.

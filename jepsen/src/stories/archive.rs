@@ -17,7 +17,7 @@ const PLACE: &str = "s3://bucket/story";
 
 pub(super) struct Archive {
     program: Program,
-    endpoint: String,
+    server: Server,
     key_file: String,
     credentials_file: String,
 }
@@ -37,7 +37,7 @@ impl Archive {
         let key = format!("{:032x}{:032x}", fastrand::u128(..), fastrand::u128(..));
         Ok(Self {
             program: program.clone(),
-            endpoint: Server::start().url,
+            server: Server::start(),
             key_file: write_secret(&directory.join("backup.key"), &key)?,
             credentials_file: write_secret(&directory.join("backup.credentials"), &credentials)?,
         })
@@ -45,7 +45,7 @@ impl Archive {
 
     /// The section of a node's configuration with which the node reaches the archive.
     pub(super) fn settings(&self) -> String {
-        let Self { endpoint, key_file, credentials_file, .. } = self;
+        let Self { server: Server { url: endpoint, .. }, key_file, credentials_file, .. } = self;
         format!(
             "[backup]\nendpoint = {endpoint:?}\nkey_file = {key_file:?}\ncredentials_file = {credentials_file:?}\n"
         )
@@ -80,6 +80,11 @@ impl Archive {
             .collect()
     }
 
+    /// The size of all objects together.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.server.objects().values().map(Vec::len).sum()
+    }
+
     pub(super) async fn restore(&self, backup: &Backup, target: &Up) -> Result<(), ClusterError> {
         let arguments = self.with_place(&["restore", "--backup", &backup.name]);
         self.program.output(&target.client(), &arguments, STEP_TIMEOUT).await.map(drop)
@@ -87,7 +92,7 @@ impl Archive {
 
     fn with_place<'a>(&'a self, command: &[&'a str]) -> Vec<&'a str> {
         let secrets = ["--key-file", &self.key_file, "--credentials-file", &self.credentials_file];
-        [command, &[PLACE, "--endpoint", &self.endpoint], &secrets].concat()
+        [command, &[PLACE, "--endpoint", &self.server.url], &secrets].concat()
     }
 }
 
