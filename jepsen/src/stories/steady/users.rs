@@ -1,4 +1,4 @@
-//! The clients of the story. Each does one kind of operation at a fixed rate, and repeats it until it succeeds.
+//! The clients of the story. Each does one kind of operation once a second, and repeats it until it succeeds.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use quoit_client::feed::{Scope, Start};
 use quoit_client::{Client, Table};
 use serde_json::{Value as Json, json};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, interval_at, timeout};
 
 use crate::cluster::{Api, Cluster, ClusterError};
 use crate::sdk::{Outcome, Sdk};
@@ -44,8 +44,8 @@ enum Operation {
     ReadEvent,
 }
 
-/// The clients, each with its operations a second.
-const CLIENTS: [(Operation, u32); 7] = [
+/// Number of clients for each operation.
+const CLIENTS: [(Operation, usize); 7] = [
     (Operation::PutSession, 25),
     (Operation::ChangeCart, 10),
     (Operation::PutOrder, 15),
@@ -105,8 +105,8 @@ impl Users {
     /// Works until an operation has failed for too long.
     pub(super) async fn work(&self, mut random: Rng) -> ClusterError {
         let mut clients: Vec<LocalBoxFuture<'_, _>> = vec![Box::pin(self.watch())];
-        for (operation, rate) in CLIENTS {
-            clients.push(Box::pin(self.repeat(operation, rate, random.fork())));
+        for operation in CLIENTS.into_iter().flat_map(|(operation, count)| vec![operation; count]) {
+            clients.push(Box::pin(self.repeat(operation, random.fork())));
         }
         select_all(clients).await.0
     }
@@ -118,9 +118,9 @@ impl Users {
         format!("  {}", Vec::from_iter(parts).join(", "))
     }
 
-    async fn repeat(&self, operation: Operation, rate: u32, mut random: Rng) -> ClusterError {
-        let mut ticks = interval(Duration::from_secs(1) / rate);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
+    async fn repeat(&self, operation: Operation, mut random: Rng) -> ClusterError {
+        let second = Duration::from_secs(1);
+        let mut ticks = interval_at(Instant::now() + second.mul_f64(random.f64()), second);
         loop {
             // A client that falls behind would lower the load, and the levels with it.
             if ticks.tick().await.elapsed() > PATIENCE {
@@ -192,7 +192,7 @@ impl Users {
             Err(error) => return error,
         };
         loop {
-            match tokio::time::timeout(PATIENCE, watch.next()).await {
+            match timeout(PATIENCE, watch.next()).await {
                 Ok(Ok(_)) => {
                     *self.counts.borrow_mut().entry(Operation::ReadEvent).or_default() += 1
                 }
@@ -228,7 +228,7 @@ impl Users {
 /// Checks that all transfers were whole: the accounts have numbers, and these add up to zero.
 pub(super) async fn check_total(client: &Client) -> Result<(), ClusterError> {
     let accounts = table(client, ACCOUNTS).await?;
-    // A transaction reads at most 100 keys, and the last transfer may still be releasing its keys.
+    // The last transfer may still be releasing its keys.
     eventually(async || {
         let items = accounts.export().collect().await.map_err(wrong)?;
         let values = items.iter().flat_map(|item| &item.siblings);
