@@ -4,13 +4,16 @@
 //! Contexts name stamps. So while a table is tracked, two successive decided states with the same value must have the same stamp.
 //! That is judged where each write has a value of its own, and so not for items.
 
+use std::collections::BTreeMap;
+
+use quoit_ring::TableId;
 use quoit_storage::version::{Extension, Version};
 
 use super::Verdict;
 use crate::decisions::Value;
 
-/// What the states of a key have beside their values, under a version of the record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What the states of a key have beside their values, under a version of the record. Each allows more than the one before.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keeps {
     Nothing,
     /// The table was tracked at some time. A state may keep its stamp, or the floor under which it is absent.
@@ -19,6 +22,21 @@ pub(crate) enum Keeps {
     Intent,
     /// The table is tracked, or the key is a lane or a decision. Each state has an extension.
     All,
+}
+
+/// The most that the states of each untracked table may keep. `quoit recover` can lose the version of the record that has made a
+/// table tracked, or has given it transactions, while states from that time remain.
+#[derive(Default)]
+pub(crate) struct KeptEarlier(BTreeMap<TableId, Keeps>);
+
+impl KeptEarlier {
+    /// What a state may keep, if the present version of the record says `keeps`.
+    pub(crate) fn widen(&mut self, table: TableId, keeps: Keeps) -> Keeps {
+        let earlier = self.0.entry(table).or_insert(Keeps::Nothing);
+        let lasting = if keeps == Keeps::All { Keeps::Stamp } else { keeps };
+        *earlier = lasting.max(*earlier);
+        keeps.max(*earlier)
+    }
 }
 
 /// Checks a state that a replica is asked to accept.
@@ -84,6 +102,14 @@ mod tests {
         let afters = [version(2, 1, 7), version(2, 2, 8), version(2, 2, 7)];
         let failed = afters.map(|after| fails(|it| check_stamp(it, &version(1, 1, 7), &after)));
         assert_eq!(failed, [false, false, true]);
+    }
+
+    #[test]
+    fn only_a_table_that_was_tracked_in_a_lost_version_may_keep_its_stamps() {
+        let mut earlier = KeptEarlier::default();
+        assert_eq!(earlier.widen(TableId(1), Keeps::All), Keeps::All);
+        assert_eq!(earlier.widen(TableId(1), Keeps::Nothing), Keeps::Stamp);
+        assert_eq!(earlier.widen(TableId(2), Keeps::Nothing), Keeps::Nothing);
     }
 
     #[test]

@@ -153,7 +153,9 @@ impl World {
     ) {
         let Some(rate) = self.schedule.extras.tenant_rate else { return };
         if !self.tenant.operations.remove(&id) {
-            let is_refused = matches!(outcome, Err(OperationError::Refused { failure, .. }) if failure.exceeded().is_some());
+            // Any table may be throttled for the lag of its own feed.
+            let is_refused = matches!(outcome, Err(OperationError::Refused { failure, .. })
+                if failure.exceeded().is_some() && !failure.is_for_lag());
             let was_refused =
                 service.trail.entries.iter().any(|entry| entry.what.contains("--max-"));
             return self.checks.quotas.expect(!is_refused && !was_refused, || {

@@ -25,6 +25,7 @@ use super::tasks::Role;
 use super::{World, tables};
 
 use crate::features::Feature;
+use crate::invariants::stamps::KeptEarlier;
 use crate::plan::{Switch, Tracked, Tracking};
 use crate::workloads::indexes::INDEXES;
 use crate::workloads::items;
@@ -36,6 +37,7 @@ pub(super) struct TrackingUsers {
     feeds: BTreeMap<(TableId, FeedId), ObservedFeed>,
     /// The tables that are tracked, each with the epoch since which it is.
     tracked_since: BTreeMap<TableId, Epoch>,
+    kept_earlier: KeptEarlier,
     /// When the expiry attributes of the table of items have ended.
     rules_ended: BTreeSet<WallTime>,
     /// The numbers of the tables whose hidden tables a loss may have harmed.

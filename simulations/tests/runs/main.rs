@@ -10,6 +10,7 @@ mod members;
 mod moves;
 mod objects;
 mod plans;
+mod rare;
 mod registers;
 mod reports;
 mod scenarios;

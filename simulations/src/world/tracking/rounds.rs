@@ -59,6 +59,7 @@ impl World {
             _ if table.tracking.is_some() => Keeps::Stamp,
             _ => Keeps::Nothing,
         };
+        let keeps = self.tracking.kept_earlier.widen(table.id, keeps);
         stamps::check_extension(&mut self.checks.stamps, version, keeps);
         if !self.follows_decided_states() {
             return;
