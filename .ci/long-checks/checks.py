@@ -158,7 +158,11 @@ def fuzz() -> list[Piece]:
         # libFuzzer adds its new inputs to the first folder.
         found = FOLDER / "corpus" / target
         found.mkdir(parents=True, exist_ok=True)
-        inputs: Command = [found, folder / "corpus" / target, f"-dict={folder / 'words.dict'}"]
+        inputs: Command = [
+            found,
+            folder / "corpus" / target,
+            f"-dict={folder / 'words.dict'}",
+        ]
         pieces.append(
             Piece(
                 target,
