@@ -59,7 +59,11 @@ impl World {
             _ if table.tracking.is_some() => Keeps::Stamp,
             _ => Keeps::Nothing,
         };
-        let keeps = self.tracking.kept_earlier.widen(table.id, keeps);
+        // In a log, the stamp of a lane must not excuse one of a batch.
+        let keeps = match role {
+            Role::Item => self.tracking.kept_earlier.widen(table.id, keeps),
+            _ => keeps,
+        };
         stamps::check_extension(&mut self.checks.stamps, version, keeps);
         if !self.follows_decided_states() {
             return;
