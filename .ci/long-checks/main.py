@@ -8,9 +8,8 @@ import argparse
 import os
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from queue import Empty, SimpleQueue
 
 import processes
 from checks import CHECKS, Check, Piece
@@ -84,35 +83,24 @@ def run_row(names: Sequence[str], width: int, journal: Journal) -> None:
         except processes.BuildError as error:
             print(f"{name}: {error}", flush=True)
             continue
-        waiting: SimpleQueue[Piece] = SimpleQueue()
-        for piece in check.pieces():
-            if not journal.has_passed(name, piece.name):
-                waiting.put(piece)
+        waiting = [it for it in check.pieces() if not journal.has_passed(name, it.name)]
         with ThreadPoolExecutor(width) as pool:
-            for worker in [
-                pool.submit(work, name, drain(waiting), commit, journal)
-                for _ in range(width)
+            for job in [
+                pool.submit(run_piece, name, it, commit, journal) for it in waiting
             ]:
-                worker.result()
+                job.result()
 
 
-def drain(queue: "SimpleQueue[Piece]") -> Iterator[Piece]:
-    try:
-        while not processes.is_stopped():
-            yield queue.get_nowait()
-    except Empty:
+def run_piece(check: str, piece: Piece, commit: str, journal: Journal) -> None:
+    if processes.is_stopped():
         return
-
-
-def work(check: str, pieces: Iterator[Piece], commit: str, journal: Journal) -> None:
-    for piece in pieces:
-        log = journal.log_of(check, piece.name)
-        passed, seconds = piece.run(log)
-        if processes.is_stopped():
-            return
-        journal.add(check, piece.name, passed, seconds, commit)
-        result = "passed" if passed else f"FAILED: see {log}"
-        print(f"{check} {piece.name}, {seconds} s: {result}", flush=True)
+    log = journal.log_of(check, piece.name)
+    passed, seconds = piece.run(log)
+    if processes.is_stopped():
+        return
+    journal.add(check, piece.name, passed, seconds, commit)
+    result = "passed" if passed else f"FAILED: see {log}"
+    print(f"{check} {piece.name}, {seconds} s: {result}", flush=True)
 
 
 def has_passed(name: str, journal: Journal) -> bool:

@@ -154,8 +154,10 @@ async fn test_inside(
         Some(path) => Some(Program::find(Some(path.as_path())).await?),
         None => None,
     };
-    let begins_without_features =
-        !old_program.as_ref().unwrap_or(&program).has_command("transact").await;
+    let begins_without_features = match &old_program {
+        Some(old) => !old.has_command("transact").await,
+        None => false,
+    };
     let seed = seed_or_random(arguments.seed);
     let name = format!("{}-{}", arguments.workload.name(), arguments.nemesis.name());
     let directory = new_directory(common.out.as_deref(), &format!("{name}-{seed}"))?;

@@ -8,10 +8,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value as Json;
 
-use crate::cluster::{Cluster, ClusterError, Program, file};
+use crate::cluster::{Cluster, ClusterError, ClusterOptions, NetworkKind, Program, file};
+use crate::datacenters::Datacenters;
 use crate::s3_server::{ACCESS_KEY, Server};
 use crate::stories::up::Up;
-use crate::stories::{COMMAND_TIMEOUT, STEP_TIMEOUT, wrong};
+use crate::stories::{COMMAND_TIMEOUT, STEP_TIMEOUT, cluster_options, wrong};
 
 const PLACE: &str = "s3://bucket/story";
 
@@ -28,6 +29,12 @@ pub(super) struct Backup {
     pub(super) time: SystemTime,
     /// Number of nodes whose parts count.
     pub(super) parts: usize,
+}
+
+/// The options of three nodes that can reach an archive, which serves plain HTTP only on loopback.
+pub(super) fn options_with_archive(program: &Program, directory: &Path) -> ClusterOptions {
+    let options = cluster_options(program, directory, Datacenters { count: 1, distance_ms: 0 }, 3);
+    ClusterOptions { network: NetworkKind::Loopback, ..options }
 }
 
 impl Archive {

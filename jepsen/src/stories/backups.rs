@@ -16,11 +16,10 @@ use fastrand::Rng;
 
 use self::faults::Faults;
 use self::writers::Writers;
-use super::archive::{Archive, Backup};
+use super::archive::{Archive, Backup, options_with_archive};
 use super::up::Up;
-use super::{cluster_options, step, wrong};
-use crate::cluster::{Cluster, ClusterError, ClusterOptions, DiskKind, NetworkKind, Program, file};
-use crate::datacenters::Datacenters;
+use super::{step, wrong};
+use crate::cluster::{Cluster, ClusterError, ClusterOptions, DiskKind, Program, file};
 use crate::history::{Call, calls, json};
 use crate::recorder::Recorder;
 
@@ -39,12 +38,8 @@ pub(super) async fn play(
     seed: u64,
 ) -> Result<(), ClusterError> {
     println!("  seed {seed}");
-    let options = ClusterOptions {
-        // The archive serves plain HTTP only on loopback.
-        network: NetworkKind::Loopback,
-        disks: DiskKind::Small,
-        ..cluster_options(program, directory, Datacenters { count: 1, distance_ms: 0 }, 3)
-    };
+    let options =
+        ClusterOptions { disks: DiskKind::Small, ..options_with_archive(program, directory) };
     let mut cluster = Cluster::prepare(&options).await?;
     let archive = Archive::start(program, directory)?;
     cluster.add_settings(&archive.settings())?;

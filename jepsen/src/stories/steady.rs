@@ -11,15 +11,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use fastrand::Rng;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use self::levels::Levels;
 use self::users::Users;
-use super::archive::Archive;
+use super::archive::{Archive, options_with_archive};
 use super::up::Up;
-use super::{COMMAND_TIMEOUT, cluster_options, step, wrong};
-use crate::cluster::{Cluster, ClusterError, ClusterOptions, NetworkKind, Program, file};
-use crate::datacenters::Datacenters;
+use super::{COMMAND_TIMEOUT, step, wrong};
+use crate::cluster::{Cluster, ClusterError, ClusterOptions, Program, file};
 
 /// Time between two restarts. A short story has at least two.
 const RESTART_INTERVAL: Duration = Duration::from_secs(600);
@@ -39,12 +38,10 @@ pub(super) async fn play(
 ) -> Result<(), ClusterError> {
     println!("  seed {seed}");
     let options = ClusterOptions {
-        // The archive serves plain HTTP only on loopback.
-        network: NetworkKind::Loopback,
         shards: Some(2),
         serves_data: true,
         repair_interval_seconds: 60,
-        ..cluster_options(program, directory, Datacenters { count: 1, distance_ms: 0 }, 3)
+        ..options_with_archive(program, directory)
     };
     let mut cluster = Cluster::prepare(&options).await?;
     let archive = Archive::start(program, directory)?;
@@ -90,7 +87,7 @@ async fn operate(
     let began = Instant::now();
     let mut restarts = 0;
     while began.elapsed() < time {
-        sleep_until(Instant::now() + READING_INTERVAL).await;
+        sleep(READING_INTERVAL).await;
         if let Some(at) = cluster.nodes.iter_mut().position(|node| !node.is_running()) {
             return Err(wrong(format!("n{} has ended by itself", at + 1)));
         }
