@@ -12,6 +12,8 @@ const PING_DELAY_MS: u64 = 25;
 /// How far a ballot may be ahead of the corrected clock and still be a cut time, in milliseconds. Clocks differ by less. After a
 /// restart or a change of coordinators, ballots are up to 10 s ahead, and a restore would miss the writes of these seconds.
 pub(crate) const CUT_LEAD_MS_MAX: u64 = 250;
+/// How far restarts and changes of coordinators explain a lead of hybrid time, in milliseconds. Their leads can add up.
+const HYBRID_LEAD_MS_MAX: u64 = 30_000;
 
 /// The result of the last comparison of wall clocks.
 pub(crate) struct WallClocks {
@@ -54,9 +56,13 @@ impl WallClocks {
         self.corrected.correct(ahead_ms);
     }
 
-    /// No write so far has a later cut time, also if the clocks were set back. The corrected clocks of other nodes may be a little ahead.
-    pub(crate) fn latest_cut(&self, now: Now) -> WallTime {
-        WallTime(self.latest_shown(now).0.saturating_add(2 * CUT_LEAD_MS_MAX))
+    /// A time after the cut times of all writes so far. Hybrid time is one, but it is often seconds ahead of them.
+    pub(crate) fn latest_cut(&self, hybrid: WallTime, now: Now) -> WallTime {
+        // The corrected clocks of other nodes may be a little ahead.
+        let shown = WallTime(self.latest_shown(now).0.saturating_add(2 * CUT_LEAD_MS_MAX));
+        // Then the clocks were set back before this node has started.
+        let has_missed_times = hybrid.0.saturating_sub(shown.0) > HYBRID_LEAD_MS_MAX;
+        if has_missed_times { hybrid } else { hybrid.min(shown) }
     }
 
     fn latest_shown(&self, now: Now) -> WallTime {

@@ -71,9 +71,8 @@ impl NodeCore {
             if let Some(problem) = self.cluster.clocks.problem.clone() {
                 return Err(not_done(FailureCode::NotServing, problem));
             }
-            // Hybrid time is after all cut times too, but after a restart it is seconds ahead of them.
             let hybrid = turn!(self, now, effects).time().wall();
-            time = time.max(hybrid.min(self.cluster.clocks.latest_cut(now)));
+            time = time.max(self.cluster.clocks.latest_cut(hybrid, now));
         }
         Ok(time)
     }

@@ -238,6 +238,20 @@ fn the_latest_time_has_all_writes_although_the_clocks_were_set_back() {
 }
 
 #[test]
+fn the_latest_time_has_all_writes_although_the_nodes_have_restarted_with_earlier_clocks() {
+    let mut bank = Bank::opened(14).with_history();
+    bank.world.run_ms(100_000);
+    bank.write("a", "first");
+    for id in bank.world.ids() {
+        bank.world.skew(id, -90_000);
+        bank.world.restart(id, false);
+    }
+    bank.world.run_ms(10_000);
+    let at = bank.latest_restorable_time();
+    assert_eq!(bank.past(at), ["first", "old"]);
+}
+
+#[test]
 fn a_value_is_absent_from_its_expiry_on_however_late_it_is_deleted() {
     let mut bank = Bank::opened(9).with_history();
     for name in ["a", "b"] {
