@@ -2,7 +2,7 @@
 
 use quoit_client::Level;
 
-use super::TestArguments;
+use super::{CommonArguments, TestArguments};
 use crate::cluster::{DIRECTORIES, DiskKind, NetworkKind};
 use crate::datacenters::{Datacenters, NODES_EACH};
 use crate::nemesis::{Nemesis, REPLICATION_HIGH};
@@ -12,6 +12,15 @@ use crate::workload::Workload;
 const DISTANCE_MS: u16 = 40;
 /// Number of nodes that the code of `s3-coded` needs.
 const CODED_NODES: u16 = 6;
+
+impl CommonArguments {
+    /// Whether the faults of a nemesis reach all shards. On loopback, the relay knows only one port of each node.
+    pub(crate) fn reaches_all_shards(&self, nemesis: Nemesis) -> bool {
+        self.network != NetworkKind::Loopback
+            || self.shards <= Some(1)
+            || !nemesis.disturbs_packets()
+    }
+}
 
 impl TestArguments {
     /// The datacenters that these arguments name.
@@ -99,9 +108,9 @@ impl TestArguments {
             {
                 Err(format!("s3-coded needs {CODED_NODES} members in one datacenter throughout"))
             }
-            _ if self.common.shards > Some(1) && self.common.network == NetworkKind::Loopback => {
-                Err("on loopback, faults of the network reach one shard only: leave --shards out"
-                    .to_owned())
+            nemesis if !self.common.reaches_all_shards(nemesis) => {
+                let name = nemesis.name();
+                Err(format!("on loopback, {name} works with one shard only: leave --shards out"))
             }
             nemesis
                 if nemesis.disks() == DiskKind::Several
@@ -143,6 +152,7 @@ mod tests {
     fn arguments_that_contradict_each_other_are_refused() {
         let both = "insert --datacenters 2 --nemesis datacenter-cut --levels local-quorum";
         assert_eq!(datacenters(both), Ok(Datacenters { count: 2, distance_ms: DISTANCE_MS }));
+        assert!(datacenters("set --nemesis kill --network loopback --shards 2").is_ok());
         for (line, remedy) in [
             ("set --distance 40", "add --datacenters 2"),
             ("set --nemesis datacenter-cut", "add --datacenters 2"),
@@ -159,7 +169,7 @@ mod tests {
             ("set --nemesis addresses --network loopback", "leave --network out"),
             ("sloppy --nemesis replication", "another workload"),
             ("set --nemesis replication --nodes 4", "choose more --nodes"),
-            ("set --network loopback --shards 2", "leave --shards out"),
+            ("set --nemesis delay --network loopback --shards 2", "leave --shards out"),
             ("set --levels one", "choose local-quorum"),
             ("cas --levels quorum", "choose local-quorum"),
         ] {
