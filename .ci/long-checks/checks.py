@@ -21,7 +21,7 @@ FURTHER_SEEDS = 10_000
 SEEDS_OF_A_PIECE = 100
 SUITE_SECONDS = 3 * 3600
 FUZZ_SECONDS = 120
-LOAD_SECONDS = 2 * 3600
+LOAD_SECONDS = 140 * 60
 # A piece counts as hung after this many seconds: of the processor for the simulator, and beyond its own time for the suite.
 HUNG_SECONDS = 1800
 

@@ -149,7 +149,7 @@ pub(crate) struct StoriesArguments {
     /// Play only this story.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(STORIES)))]
     pub(crate) only: Option<u8>,
-    /// Duration of the stories 5 and 6, in seconds. Each fault occurs at least once. The use of resources is judged from 7200 on.
+    /// Duration of the stories 5 and 6, in seconds. Each fault occurs at least once. The use of resources is judged from 8400 on.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
     pub(crate) time: u64,
     /// Seed of the random choices in the stories 5 and 6 [default: random, and printed].

@@ -10,28 +10,32 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::stories::archive::Archive;
 
-/// A feed keeps its events for at least an hour, so the disks fill that long. A shorter story is not judged.
-pub(super) const JUDGED_FROM: Duration = Duration::from_secs(2 * 3_600);
-/// The story is divided into this many parts. In two hours, each has two restarts and a garbage collection.
+/// The disks fill for up to 95 minutes: a feed keeps its events for at least an hour, and the floor follows within 35 minutes. A shorter
+/// story is not judged.
+pub(super) const JUDGED_FROM: Duration = Duration::from_secs(140 * 60);
+/// The story is divided into this many parts. Each has at least two restarts and a garbage collection.
 const PARTS: usize = 6;
-/// The part with which the last one is compared, counted from 0: the first one after an hour.
-const REFERENCE_PART: usize = 3;
-/// By how much the last part may exceed that one, beside the noise of its measure. Steady growth from zero would give 57 %.
+/// By how much the last part may exceed an earlier one, beside the noise of its measure. Steady growth from zero would give 22 % from one
+/// part to the next.
 const GROWTH_MAX: f64 = 0.1;
 const MIB: f64 = (1 << 20) as f64;
 
-/// A measure, and by how much it may differ without a meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Measure {
     name: &'static str,
+    /// By how much it may differ without a meaning.
     noise: u8,
+    /// The part with which the last one is compared, counted from 0.
+    level_from: usize,
 }
 
-const MEMORY: Measure = Measure { name: "memory, MiB", noise: 0 };
-const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 5 };
-const DISK: Measure = Measure { name: "disk, MiB", noise: 0 };
-const LAG: Measure = Measure { name: "lag, s", noise: 1 };
-const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 1 };
+const MEMORY: Measure = Measure { name: "memory, MiB", noise: 0, level_from: 3 };
+const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 5, level_from: 3 };
+const DISK: Measure = Measure { name: "disk, MiB", noise: 0, level_from: 3 };
+/// The backups show the disks of the last quarter of an hour.
+const BACKUPS: Measure = Measure { name: "backups, MiB", noise: 0, level_from: 4 };
+const LAG: Measure = Measure { name: "lag, s", noise: 1, level_from: 3 };
+const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 1, level_from: 3 };
 
 /// The readings so far, by measure and by the name of a node or of the archive. Each has its time.
 #[derive(Default)]
@@ -44,7 +48,7 @@ pub(super) struct Levels {
 impl Levels {
     /// Reads all measures. A node that is just starting has none.
     pub(super) async fn read(&mut self, cluster: &Cluster, archive: &Archive, time: Duration) {
-        self.add(DISK, "backups", time, archive.size_bytes() as f64 / MIB);
+        self.add(BACKUPS, "bucket", time, archive.size_bytes() as f64 / MIB);
         for (at, node) in cluster.nodes.iter().enumerate() {
             let metrics = cluster.fetch(at, "/metrics").await.unwrap_or_default();
             if greatest(&metrics, "quoit_serving") != Some(1.0) {
@@ -90,7 +94,7 @@ impl Levels {
         let mut rising = Vec::new();
         for ((measure, subject), readings) in &self.series {
             let means = self.means(readings);
-            let (before, last) = (means[REFERENCE_PART], means[PARTS - 1]);
+            let (before, last) = (means[measure.level_from], means[PARTS - 1]);
             let is_level = last <= before * (1.0 + GROWTH_MAX) + f64::from(measure.noise);
             if !is_level {
                 rising.push(format!("{subject}: {} from {before:.1} to {last:.1}", measure.name));
