@@ -14,6 +14,7 @@ use super::Writer;
 use super::derived::entries_of;
 use crate::engine::{Direction, EngineError, Scope};
 use crate::layout::{StoredKey, after_prefix, due_prefix};
+use crate::stored::Flag;
 use crate::version::Dot;
 
 /// Maximum size of a front: about 1,000 short keys.
@@ -68,6 +69,8 @@ pub struct DueKey {
     pub ballot: Option<Dot>,
     /// Whether a publisher finds an event if it reads the key. Otherwise a value is due to expire, or the key is a lane's state.
     pub has_events: bool,
+    /// Whether the key has the flag of a change. Its due time is then a hybrid time, and may be ahead of the clocks.
+    pub is_flagged_change: bool,
 }
 
 /// The fronts of the due lists that were searched.
@@ -262,7 +265,8 @@ impl Writer {
             let ballot = held.set.ballot().filter(|_| held.flag.is_none());
             let mut extensions = held.set.versions().iter().filter_map(|it| it.extension.as_ref());
             let has_events = held.flag.is_some() || extensions.any(|it| !it.outbox.is_empty());
-            keys.push(DueKey { key, due, ballot, has_events });
+            let is_flagged_change = matches!(held.flag, Some(Flag::Changed(_)));
+            keys.push(DueKey { key, due, ballot, has_events, is_flagged_change });
         } else if is_writable {
             self.put_flag(key, placement, &held, None);
         }

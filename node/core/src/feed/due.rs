@@ -135,7 +135,9 @@ impl DueJob {
             return;
         }
         let time = corrected_time(turn);
-        self.lists.values_mut().for_each(|list| list.begin_pass(time, now));
+        for (table, list) in &mut self.lists {
+            list.begin_pass(time, self.flagged.contains_key(table).then(|| turn.time()), now);
+        }
         // Each table gets the same share, so that a long list does not delay the others.
         let passes = self.lists.values().filter(|list| list.is_passing()).count();
         let keys_max = if self.has_room() { STEP_KEYS_MAX.div_ceil(passes.max(1)) } else { 0 };

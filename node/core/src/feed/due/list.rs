@@ -8,6 +8,9 @@
 //!   little later, because only they may hold the state. Full passes take at most a quarter of the time.
 //!   In a long list, it too only offers the events of a lane that **advances**, which means that its first key changes. A key that is
 //!   stuck becomes the first one.
+//!
+//! The flag of a change is due at the hybrid time of the change, which a fast clock can put minutes ahead. So a full pass also takes the
+//! changes up to the hybrid time at which the last one began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +57,7 @@ struct Progress {
     /// The keys that are due up to this time were reported once.
     reported: HybridTime,
     full_at: Instant,
+    hybrid_times: HybridTimes,
     /// Number of successive full passes that were busy.
     busy_passes: u8,
     /// The lanes of the last full pass.
@@ -65,11 +69,16 @@ struct Progress {
 /// For each lane: the due time of its first key with events, and since when that is so.
 type Fronts = BTreeMap<Lane, (HybridTime, Instant)>;
 
+/// The hybrid times at which the last three full passes began, the latest first. They are zero in a table without flags.
+type HybridTimes = [HybridTime; 3];
+
 struct Pass {
     /// Where the next step begins.
     from: Bytes,
-    /// The latest due time.
+    /// The latest due time, by the corrected clock.
     until: HybridTime,
+    /// Those before this pass; zero in a short one.
+    hybrid_times: HybridTimes,
     is_full: bool,
     began: Instant,
     /// Number of keys so far of which this replica is the first one.
@@ -112,20 +121,33 @@ impl List {
         self.progress.pass.is_some()
     }
 
-    /// Begins a pass, unless one is under way. `time` is the corrected clock.
-    pub(super) fn begin_pass(&mut self, time: HybridTime, now: Instant) {
-        let is_full = self.progress.full_at <= now;
-        let until = before(time, OVERDUE_MS);
-        let pass = Pass {
+    /// Begins a pass, unless one is under way. `time` is the corrected clock. A table with flags has the hybrid time too.
+    pub(super) fn begin_pass(
+        &mut self,
+        time: HybridTime,
+        hybrid: Option<HybridTime>,
+        now: Instant,
+    ) {
+        if self.is_passing() {
+            return;
+        }
+        let progress = &mut self.progress;
+        let is_full = progress.full_at <= now;
+        let mut hybrid_times = HybridTimes::default();
+        if let Some(hybrid) = hybrid.filter(|_| is_full) {
+            hybrid_times = progress.hybrid_times;
+            progress.hybrid_times = [hybrid, hybrid_times[0], hybrid_times[1]];
+        }
+        progress.pass = Some(Pass {
             from: Bytes::new(),
-            until,
+            until: before(time, OVERDUE_MS),
+            hybrid_times,
             is_full,
             began: now,
             own_keys: 0,
             keys: 0,
             fronts: Fronts::new(),
-        };
-        self.progress.pass.get_or_insert(pass);
+        });
     }
 
     /// The next step of the pass.
@@ -136,7 +158,7 @@ impl List {
                 let first = reported.0.saturating_add(1).to_be_bytes();
                 ([&due_prefix(table)[..], &first].concat().into(), *until)
             }
-            Some(pass) => (pass.from.clone(), pass.until),
+            Some(pass) => (pass.from.clone(), pass.until.max(pass.hybrid_times[0])),
             None => (Bytes::new(), HybridTime::ZERO),
         };
         let (placement, vnodes) = (self.placement, self.vnodes.clone());
@@ -147,6 +169,11 @@ impl List {
     pub(super) fn report(&mut self, key: &DueKey, lane: Option<Lane>, is_first: bool) -> Report {
         let Progress { pass, reported, busy_passes, fronts, is_long, .. } = &mut self.progress;
         let Some(pass) = pass else { return Report::Nothing };
+        let [taken, taken_before, left] =
+            if key.is_flagged_change { pass.hybrid_times } else { HybridTimes::default() };
+        if key.due > pass.until.max(taken) {
+            return Report::Nothing;
+        }
         pass.own_keys += usize::from(is_first);
         pass.keys += 1;
         let advances = lane.filter(|_| key.has_events).is_some_and(|lane| {
@@ -158,9 +185,9 @@ impl List {
         if advances && (*is_long || pass.keys > LONG_KEYS) {
             return if is_first { Report::Offer } else { Report::Nothing };
         }
-        let is_new = key.due > *reported;
-        let is_left =
-            pass.is_full && *busy_passes == 0 && key.due <= before(pass.until, OTHERS_WAIT_MS);
+        let is_new = key.due > taken_before.max(*reported);
+        let left = left.max(before(pass.until, OTHERS_WAIT_MS));
+        let is_left = pass.is_full && *busy_passes == 0 && key.due <= left;
         match is_first {
             true if is_new && key.has_events => Report::Offer,
             true => Report::Settle,

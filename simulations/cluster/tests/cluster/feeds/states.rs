@@ -133,6 +133,21 @@ fn a_write_on_one_replica_is_published_after_a_majority_holds_it() {
 }
 
 #[test]
+fn a_lost_offer_is_replaced_soon_although_a_fast_clock_has_dated_the_write() {
+    for policy in POLICIES {
+        let mut it = tracked(7, policy);
+        it.world.skew(node(3), 200_000);
+        it.world.run_ms(1_000);
+        it.write_on_one_replica();
+        // The restart ends the node's own attempts to publish the write.
+        it.world.skew(node(3), -200_000);
+        it.world.restart(node(3), false);
+        it.world.run_ms(10_000);
+        assert_eq!(it.shown_events(), ["put k:  -> v"], "{policy}");
+    }
+}
+
+#[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn neither_repair_nor_a_join_publishes_a_key_again() {
     let mut it =
