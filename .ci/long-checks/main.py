@@ -1,4 +1,4 @@
-"""Runs the long checks before a release, and prints one table. On two cores they take about 16 hours.
+"""Runs the long checks before a release, and prints one table. On two cores they take most of a day.
 
 Ctrl-C interrupts them. The next call continues: it leaves out the pieces that have passed, and repeats those that have failed. The
 results and the logs are in target/long; delete that folder to begin anew, with other seeds. The checks `suite` and `load` need root.
