@@ -12,7 +12,7 @@ const FIRST: u16 = 10_240 + 64;
 const BLOCK: u16 = 256;
 const BLOCKS: u32 = 80;
 /// Maximum number of nodes of a cluster.
-const NODES_MAX: u16 = 6;
+const NODES_MAX: u16 = 7;
 /// Offset of the port that reserves a block: the process that has bound it may use the block.
 const CLAIM_OFFSET: u16 = 2 * HTTP_PORT_OFFSET - 64;
 

@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 use quoit_certificates::credentials::check_credentials;
 use quoit_client::ClientBuilder;
 use quoit_gateway::HttpThread;
+use quoit_sandbox::Ports;
 use quoit_server::health::NodeHealth;
 use quoit_storage_files::disk::FileDisk;
 
@@ -13,32 +14,38 @@ use super::manifest::Manifest;
 use super::*;
 use crate::config::Config;
 
-fn options(directory: &Path) -> UpOptions {
-    UpOptions {
-        directory: directory.join("cluster"),
-        nodes: None,
-        replication: None,
-        base_port: Some(free_ports(NODES)),
-        vnodes: None,
-        datacenters: None,
-        distance: None,
+/// The folder and the ports of a test.
+struct Site {
+    directory: tempfile::TempDir,
+    ports: Ports,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self { directory: tempfile::tempdir().unwrap(), ports: Ports::claim() }
+    }
+
+    fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    fn options(&self) -> UpOptions {
+        UpOptions {
+            directory: self.path().join("cluster"),
+            nodes: None,
+            replication: None,
+            base_port: Some(self.ports.base()),
+            vnodes: None,
+            datacenters: None,
+            distance: None,
+        }
     }
 }
 
 /// Each test holds this lock, so that only one runs at a time. A child process has all open files of this process
 /// until it executes its program. With several tests at once, a lock could therefore seem taken, and a program that
-/// was just written could be "busy". Ports could clash too.
+/// was just written could be "busy".
 static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-/// The first of `count` free UDP ports in a row, whose HTTP ports are free too.
-fn free_ports(count: u16) -> u16 {
-    let free = |port: u16| {
-        UdpSocket::bind(("127.0.0.1", port)).is_ok()
-            && TcpListener::bind(("127.0.0.1", port + HTTP_PORT_OFFSET)).is_ok()
-    };
-    let first = 20_000 + u16::try_from(std::process::id() % 20_000).unwrap();
-    (first..).step_by(8).find(|&port| (port..port + count).all(free)).unwrap()
-}
 
 /// Writes a shell script that replaces `quoit`.
 fn program(directory: &Path, script: &str) -> PathBuf {
@@ -78,8 +85,8 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn the_directory_is_created_once_and_then_reused() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     let first = prepare(&options).unwrap();
     assert!(first.is_new);
     let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -110,8 +117,8 @@ fn the_directory_is_created_once_and_then_reused() {
 #[test]
 fn an_interrupted_preparation_is_continued() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     let cluster = prepare(&options).unwrap().cluster;
     for lost in ["n2/node.pem", "n3/quoit.toml", "client/client.toml", "client/client.pem"] {
         fs::remove_file(options.directory.join(lost)).unwrap();
@@ -126,8 +133,8 @@ fn an_interrupted_preparation_is_continued() {
 #[test]
 fn the_client_is_told_the_present_nodes_once_others_have_left() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     prepare(&options).unwrap();
     let path = options.directory.join("client/client.toml");
     let before = format!("# mine\n{}", fs::read_to_string(&path).unwrap());
@@ -147,8 +154,8 @@ fn the_client_is_told_the_present_nodes_once_others_have_left() {
 #[test]
 fn options_that_contradict_the_existing_cluster_are_refused() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let first = UpOptions { nodes: Some(2), ..options(directory.path()) };
+    let site = Site::new();
+    let first = UpOptions { nodes: Some(2), ..site.options() };
     assert_eq!(prepare(&first).unwrap().nodes[0].config.cluster.replication, 2);
     prepare(&first).unwrap();
     let found = first.base_port.unwrap();
@@ -169,13 +176,8 @@ fn options_that_contradict_the_existing_cluster_are_refused() {
 #[test]
 fn nodes_are_divided_evenly_over_datacenters_also_those_that_join_later() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let first = UpOptions {
-        nodes: Some(5),
-        datacenters: Some(2),
-        base_port: Some(free_ports(7)),
-        ..options(directory.path())
-    };
+    let site = Site::new();
+    let first = UpOptions { nodes: Some(5), datacenters: Some(2), ..site.options() };
     let genesis = prepare(&first).unwrap().nodes[4].config.genesis();
     let zones: Vec<_> = genesis.members.iter().map(|member| member.zone.to_string()).collect();
     assert_eq!(zones, ["dc1/r1", "dc1/r2", "dc1/r3", "dc2/r4", "dc2/r5"]);
@@ -199,8 +201,8 @@ fn nodes_are_divided_evenly_over_datacenters_also_those_that_join_later() {
 #[test]
 fn more_nodes_get_directories_with_which_they_join() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let first = UpOptions { nodes: Some(1), ..options(directory.path()) };
+    let site = Site::new();
+    let first = UpOptions { nodes: Some(1), ..site.options() };
     drop(prepare(&first).unwrap());
     let initial = files(&first.directory);
     let more = UpOptions { nodes: Some(3), ..first.clone() };
@@ -225,8 +227,8 @@ fn more_nodes_get_directories_with_which_they_join() {
 #[test]
 fn impossible_options_are_refused_before_anything_is_made() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let base = options(directory.path());
+    let site = Site::new();
+    let base = site.options();
     for options in [
         UpOptions { nodes: Some(0), ..base.clone() },
         UpOptions { nodes: Some(2), replication: Some(3), ..base.clone() },
@@ -249,8 +251,8 @@ fn impossible_options_are_refused_before_anything_is_made() {
 #[test]
 fn a_directory_with_other_files_is_refused() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     fs::create_dir(&options.directory).unwrap();
     fs::write(options.directory.join("thesis.txt"), "mine").unwrap();
     let error = prepare(&options).unwrap_err().to_string();
@@ -260,8 +262,8 @@ fn a_directory_with_other_files_is_refused() {
 #[test]
 fn a_second_up_in_the_same_directory_is_refused() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     let _first = prepare(&options).unwrap();
     assert!(matches!(prepare(&options), Err(UpError::Busy(_))));
 }
@@ -269,38 +271,39 @@ fn a_second_up_in_the_same_directory_is_refused() {
 #[test]
 fn with_a_port_in_use_nothing_is_created() {
     let _alone = ALONE.blocking_lock();
-    let directory = tempfile::tempdir().unwrap();
-    let options = options(directory.path());
+    let site = Site::new();
+    let options = site.options();
     let port = options.base_port.unwrap() + 2 + HTTP_PORT_OFFSET;
     let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
     let error = prepare(&options).unwrap_err().to_string();
     assert!(error.contains(&format!("TCP port 127.0.0.1:{port} of n3")), "{error}");
     assert!(!options.directory.exists());
-    let elsewhere = UpOptions { base_port: Some(free_ports(NODES)), ..options };
+    let others = Ports::claim();
+    let elsewhere = UpOptions { base_port: Some(others.base()), ..options };
     assert!(prepare(&elsewhere).unwrap().is_new);
 }
 
 #[tokio::test]
 async fn with_a_port_in_use_no_process_is_started() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(1), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(1), ..site.options() };
     let base_port = options.base_port.unwrap();
-    let program = program(directory.path(), "touch \"$0.started\"");
+    let program = program(site.path(), "touch \"$0.started\"");
     let prepared = prepare(&options).unwrap();
     let _taken = UdpSocket::bind(("127.0.0.1", base_port)).unwrap();
     let error = Cluster::start(prepared, &program).await.err().unwrap();
     let text = error.to_string();
     assert!(text.contains(&format!("UDP port 127.0.0.1:{base_port} of n1")), "{text}");
-    assert!(!directory.path().join("program.started").exists());
+    assert!(!site.path().join("program.started").exists());
 }
 
 #[tokio::test]
 async fn the_error_for_a_node_that_dies_at_once_has_the_end_of_its_log() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(1), ..options(directory.path()) };
-    let program = program(directory.path(), "echo no such luck >&2; exit 3");
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(1), ..site.options() };
+    let program = program(site.path(), "echo no such luck >&2; exit 3");
     let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
     let error = cluster.wait_ready(READY_TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("exit status: 3"), "{error}");
@@ -311,9 +314,9 @@ async fn the_error_for_a_node_that_dies_at_once_has_the_end_of_its_log() {
 #[tokio::test]
 async fn the_distance_may_differ_at_each_start() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let base = UpOptions { nodes: Some(2), datacenters: Some(2), ..options(directory.path()) };
-    let program = program(directory.path(), "echo \"distance <$QUOIT_NODE_DISTANCE_MS>\"; exit 3");
+    let site = Site::new();
+    let base = UpOptions { nodes: Some(2), datacenters: Some(2), ..site.options() };
+    let program = program(site.path(), "echo \"distance <$QUOIT_NODE_DISTANCE_MS>\"; exit 3");
     for (distance, expected) in [(Some(40), "<40>"), (Some(1_500), "<1500>"), (None, "<>")] {
         let options = UpOptions { distance: distance.map(Duration::from_millis), ..base.clone() };
         let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
@@ -341,10 +344,10 @@ fn a_dead_node_is_started_again_with_the_distance_of_the_others() {
 #[tokio::test]
 async fn nodes_become_ready_die_and_stop() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(2), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(2), ..site.options() };
     // Like a node, this program runs until its input ends.
-    let program = program(directory.path(), "exec cat");
+    let program = program(site.path(), "exec cat");
     let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
     assert!(matches!(
         cluster.wait_ready(Duration::from_millis(100)).await,
@@ -364,14 +367,14 @@ async fn nodes_become_ready_die_and_stop() {
 #[tokio::test]
 async fn a_node_that_dies_later_is_reported_and_the_others_continue() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(2), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(2), ..site.options() };
     // The second node dies when a file appears; the first one lives.
     let script = "case \"$4\" in */n2/*) while [ ! -e \"$0.die\" ]; do sleep 0.02; done; exit 7;; \
         esac; exec cat";
-    let program = program(directory.path(), script);
+    let program = program(site.path(), script);
     let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
-    fs::write(directory.path().join("program.die"), "").unwrap();
+    fs::write(site.path().join("program.die"), "").unwrap();
     let (first, mut notices) = tokio::sync::mpsc::unbounded_channel();
     tokio::select! {
         _ = cluster.watch(|notice| first.send(notice).unwrap()) => panic!("n1 lives"),
@@ -390,12 +393,12 @@ async fn a_node_that_dies_later_is_reported_and_the_others_continue() {
 #[tokio::test]
 async fn a_node_that_already_runs_belongs_to_the_cluster_and_is_not_stopped() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(2), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(2), ..site.options() };
     let prepared = prepare(&options).unwrap();
     let by_hand = prepared.nodes[1].config.clone();
     let _running = (lock(&by_hand), serve(&by_hand));
-    let program = program(directory.path(), "exec cat");
+    let program = program(site.path(), "exec cat");
     let mut cluster = Cluster::start(prepared, &program).await.unwrap();
     let other = ManualNode {
         node: NodeId(2),
@@ -418,9 +421,9 @@ async fn a_node_that_already_runs_belongs_to_the_cluster_and_is_not_stopped() {
 #[tokio::test]
 async fn a_node_that_is_started_by_hand_later_belongs_to_the_cluster() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(2), ..options(directory.path()) };
-    let program = program(directory.path(), "case \"$4\" in */n2/*) exit 7;; esac; exec cat");
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(2), ..site.options() };
+    let program = program(site.path(), "case \"$4\" in */n2/*) exit 7;; esac; exec cat");
     let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
     let by_hand = cluster.nodes()[1].config.clone();
     let (told, mut notices) = tokio::sync::mpsc::unbounded_channel();
@@ -449,14 +452,14 @@ async fn a_node_that_is_started_by_hand_later_belongs_to_the_cluster() {
 #[tokio::test]
 async fn the_cluster_has_died_only_if_nodes_started_by_hand_have_ended_too() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(1), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(1), ..site.options() };
     let script = "while [ ! -e \"$0.die\" ]; do sleep 0.02; done; exit 7";
-    let program = program(directory.path(), script);
+    let program = program(site.path(), script);
     let mut cluster = Cluster::start(prepare(&options).unwrap(), &program).await.unwrap();
     // The node that was started by hand does not answer by HTTP yet.
     let by_hand = lock(&cluster.nodes()[0].config);
-    fs::write(directory.path().join("program.die"), "").unwrap();
+    fs::write(site.path().join("program.die"), "").unwrap();
     let (told, mut notices) = tokio::sync::mpsc::unbounded_channel();
     tokio::select! {
         error = cluster.watch(|notice| told.send(notice).unwrap()) => panic!("{error}"),
@@ -472,11 +475,11 @@ async fn the_cluster_has_died_only_if_nodes_started_by_hand_have_ended_too() {
 #[tokio::test]
 async fn a_node_that_ends_while_the_cluster_starts_is_started_again() {
     let _alone = ALONE.lock().await;
-    let directory = tempfile::tempdir().unwrap();
-    let options = UpOptions { nodes: Some(1), ..options(directory.path()) };
+    let site = Site::new();
+    let options = UpOptions { nodes: Some(1), ..site.options() };
     let prepared = prepare(&options).unwrap();
     let ending = lock(&prepared.nodes[0].config);
-    let program = program(directory.path(), "echo started anew >&2; exit 3");
+    let program = program(site.path(), "echo started anew >&2; exit 3");
     let mut cluster = Cluster::start(prepared, &program).await.unwrap();
     drop(ending);
     let error = cluster.wait_ready(READY_TIMEOUT).await.unwrap_err().to_string();

@@ -23,8 +23,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const CASSANDRA_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause between two attempts of a command.
 const COMMAND_INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum number of attempts to find free ports.
-const PORT_TRIES: u32 = 500;
 /// Number of connections to a store that needs one for each operation in flight: the default of `--in-flight`.
 /// If there are more operations, they share the connections.
 const CONNECTIONS: usize = 64;
@@ -313,17 +311,12 @@ fn free_ports(count: usize) -> Result<Vec<u16>, StartError> {
         .map_err(|_| StartError::Ports)
 }
 
-/// Returns a base port for `quoit up`: one for which all ports that `quoit up` needs are free.
+/// Returns a base port for `quoit up`: one for which all its ports are free. From 32,768 on, outgoing connections could take them.
 fn base_port() -> Result<u16, StartError> {
-    for _ in 0..PORT_TRIES {
-        let base = free_ports(1)?[0] & !0xff;
-        let is_free = |at: u16| {
-            UdpSocket::bind(("127.0.0.1", base + at)).is_ok()
-                && TcpListener::bind(("127.0.0.1", base + 100 + at)).is_ok()
-        };
-        if (2_000..65_000).contains(&base) && (0..3).all(is_free) {
-            return Ok(base);
-        }
-    }
-    Err(StartError::Ports)
+    let is_free = |port: u16| {
+        UdpSocket::bind(("127.0.0.1", port)).is_ok()
+            && [100, 170].iter().all(|it| TcpListener::bind(("127.0.0.1", port + it)).is_ok())
+    };
+    let mut bases = (31_000..32_500).step_by(10);
+    bases.find(|base| (*base..base + 3).all(is_free)).ok_or(StartError::Ports)
 }
