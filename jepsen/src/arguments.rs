@@ -9,9 +9,9 @@ use clap::{Args, Parser, Subcommand};
 use quoit_client::Level;
 
 use crate::checker::Model;
-use crate::cluster::{NODES_MAX, NetworkKind};
+use crate::cluster::{NODES_MAX, NetworkKind, SHARDS_MAX};
 use crate::datacenters::{DATACENTERS_MAX, DISTANCE_MS_MAX};
-use crate::nemesis::{Nemesis, SHARDS_MAX};
+use crate::nemesis::Nemesis;
 use crate::workload::Workload;
 
 /// Maximum number of client processes in a test.

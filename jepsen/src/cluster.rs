@@ -39,6 +39,8 @@ use crate::retry::retry;
 
 /// Maximum number of nodes: a node's number is part of its address and its ports.
 pub(crate) const NODES_MAX: u16 = 15;
+/// Maximum number of shards.
+pub(crate) const SHARDS_MAX: u8 = 8;
 /// Deadline for all nodes to be ready once no fault is active.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Deadline for comparing and merging all replicas.

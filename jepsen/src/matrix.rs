@@ -189,7 +189,7 @@ pub(crate) fn run(arguments: &AllArguments, seed: u64) -> Result<bool, Box<dyn E
         .filter(|(_, nemesis)| is_possible(nemesis.disks()))
         .filter(|(_, nemesis)| *nemesis != Nemesis::Addresses || has_root)
         .filter(|(_, nemesis)| *nemesis != Nemesis::Upgrade || old.is_some())
-        .filter(|(_, nemesis)| common.reaches_all_shards(*nemesis))
+        .filter(|(_, nemesis)| common.allows_shards_with(*nemesis))
         .filter(|(_, it)| {
             it.disks() != DiskKind::Several || common.shards.is_none_or(|it| it >= DIRECTORIES)
         })

@@ -37,7 +37,6 @@ pub(crate) use self::replication::HIGH as REPLICATION_HIGH;
 pub(crate) use self::scene::Scene;
 use self::selection::{names, shuffled, some_of};
 use self::sequence::Loss;
-pub(crate) use self::split::SHARDS_MAX;
 
 /// Time without a fault between two faults, in milliseconds.
 const GAP_MS: std::ops::Range<u64> = 2_000..4_000;

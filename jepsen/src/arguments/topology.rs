@@ -14,8 +14,8 @@ const DISTANCE_MS: u16 = 40;
 const CODED_NODES: u16 = 6;
 
 impl CommonArguments {
-    /// Whether the faults of a nemesis reach all shards. On loopback, the relay knows only one port of each node.
-    pub(crate) fn reaches_all_shards(&self, nemesis: Nemesis) -> bool {
+    /// Whether a nemesis works with this number of shards. On loopback, the relay can disturb only the first shard's packets.
+    pub(crate) fn allows_shards_with(&self, nemesis: Nemesis) -> bool {
         self.network != NetworkKind::Loopback
             || self.shards <= Some(1)
             || !nemesis.disturbs_packets()
@@ -108,7 +108,7 @@ impl TestArguments {
             {
                 Err(format!("s3-coded needs {CODED_NODES} members in one datacenter throughout"))
             }
-            nemesis if !self.common.reaches_all_shards(nemesis) => {
+            nemesis if !self.common.allows_shards_with(nemesis) => {
                 let name = nemesis.name();
                 Err(format!("on loopback, {name} works with one shard only: leave --shards out"))
             }

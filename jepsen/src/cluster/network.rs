@@ -15,10 +15,10 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use self::names::Names;
+use super::SHARDS_MAX;
 use super::error::ClusterError;
 use super::namespaces;
 use super::program::run_with_input;
-use crate::nemesis::SHARDS_MAX;
 use crate::relay::{Conditions, Counts, NodeAddresses, Relay};
 
 /// Port on which nodes listen inside their namespaces.
@@ -30,6 +30,8 @@ const FRONT_OFFSET: u16 = 50;
 const HTTP_OFFSET: u16 = 100;
 /// Distance of the ports for S3 from those for HTTP.
 const S3_OFFSET: u16 = 70;
+/// Where the ports begin, on loopback. From 32,768 on, an outgoing connection could take the port of a node that is down.
+const BASE_PORTS: Range<u16> = 10_000..32_000;
 /// Number of random port ranges that are tried.
 const PORT_TRIES: usize = 200;
 /// The networks inside the namespaces, of the nodes and of the relay. They are not visible outside.
@@ -375,5 +377,5 @@ fn free_ports(nodes: u16) -> Option<u16> {
                     .is_ok()
         })
     };
-    (0..PORT_TRIES).map(|_| fastrand::u16(10_000..60_000)).find(|base| is_free(*base))
+    (0..PORT_TRIES).map(|_| fastrand::u16(BASE_PORTS)).find(|base| is_free(*base))
 }

@@ -1,10 +1,8 @@
 //! Splits of the shards, during which nodes are killed or lose their power.
 
 use super::{Scene, heal_all, power, process, some_of};
-use crate::cluster::ClusterError;
+use crate::cluster::{ClusterError, SHARDS_MAX};
 
-/// The greatest number of shards in a test.
-pub(crate) const SHARDS_MAX: u8 = 8;
 /// Time from the command to the fault, in milliseconds. The members split within this time.
 const BEFORE_FAULT_MS: std::ops::Range<u64> = 100..1_500;
 

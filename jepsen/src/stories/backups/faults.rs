@@ -7,7 +7,7 @@ use quoit_client::Client;
 use tokio::time::{Instant, sleep};
 
 use super::writers::Writers;
-use crate::cluster::{Cluster, ClusterError, DISK_BYTES, file};
+use crate::cluster::{Cluster, ClusterError, DISK_BYTES, SHARDS_MAX, file};
 use crate::nemesis::{Scene, disk, split};
 use crate::recorder::Recorder;
 use crate::stories::archive::Archive;
@@ -52,7 +52,7 @@ impl Faults<'_> {
         while survived.is_ok() && began.elapsed() < time {
             let mut round = vec![Fault::Kill, Fault::FlippedBits, Fault::FullDisk];
             // Only a few splits are possible, so they are spread over the time.
-            if began.elapsed() >= time * splits / split::SHARDS_MAX.ilog2() {
+            if began.elapsed() >= time * splits / SHARDS_MAX.ilog2() {
                 round.push(Fault::Split);
                 splits += 1;
             }
