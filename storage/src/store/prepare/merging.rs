@@ -100,23 +100,21 @@ impl Writer {
         // A rebuild may end the key's incomplete state only if every out-of-line value is there: those that the
         // rebuild brings, and those that only this replica has.
         if rebuild && !self.has_values(key, &merged, |dot| !brought.contains(&dot))? {
-            if !self.is_forgettable(key, &merged, &brought)? {
-                // The next rebuild brings the value, or finds that no replica has it.
-                let new_values = self.new_values(key, held, &merged, &brought, values, true)?;
-                return Ok(NewState {
-                    completes: false,
-                    new_values,
-                    is_marked: true,
-                    ..NewState::of(merged)
-                });
+            if self.is_forgettable(key, &merged, &brought)? {
+                // No replica has the value any more. Take over the rebuilt set as if this replica held nothing. To drop
+                // only the pair without a value would claim its dot, and so erase the pair where it may still arrive.
+                let nothing = Held::nothing(true, held.era);
+                let merged = merge(key, &nothing, incoming)?;
+                match self.new_values(key, &nothing, &merged, &brought_to(&merged), values, true) {
+                    // Values that the lost write had replaced came before the set. Only a marked key keeps those.
+                    Err(MutationOutcome::Lacks) => {}
+                    values => return Ok(NewState { new_values: values?, ..NewState::of(merged) }),
+                }
             }
-            // No replica has the value any more. Take over the rebuilt set as if this replica held nothing. To drop
-            // only the pair without a value would claim its dot, and so erase the pair where it may still arrive.
-            let nothing = Held::nothing(true, held.era);
-            let merged = merge(key, &nothing, incoming)?;
-            let brought = brought_to(&merged);
-            let new_values = self.new_values(key, &nothing, &merged, &brought, values, true)?;
-            return Ok(NewState { new_values, ..NewState::of(merged) });
+            // The next rebuild brings the value, or finds that no replica has it.
+            let new_values = self.new_values(key, held, &merged, &brought, values, true)?;
+            let marked = NewState { completes: false, is_marked: true, ..NewState::of(merged) };
+            return Ok(NewState { new_values, ..marked });
         }
         let new_values = self.new_values(key, held, &merged, &brought, values, rebuild)?;
         let completes = !held.is_incomplete || rebuild;

@@ -151,6 +151,24 @@ fn a_rebuild_forgets_an_old_write_whose_value_no_replica_has() {
     }
 }
 
+/// The lost write has replaced a value here, but not on the other replicas. That value comes before the set of the rebuild.
+#[test]
+fn a_rebuild_in_several_messages_brings_back_what_a_lost_write_had_replaced() {
+    let (key, mut rig) = (siblings_key(), rig());
+    let (replaced, value) = long(&key, 1, 1);
+    rig.apply(write_long(&key, VersionVector::default(), 1, 1));
+    rig.apply(write_long(&key, VersionVector::new([(Actor(1), HybridTime(1))]), 2, 2));
+    rig.flush();
+    rig.tables.damage(key.value_key(long(&key, 2, 2).0.dot).bytes());
+    rig.writer.extend_lease(HybridTime(2).plus_ms(rig.options.forget_after_ms + 1));
+    rig.writer.commit().unwrap();
+    for _ in 0..2 {
+        rig.apply(Mutation { values: vec![value.clone()], ..mutation(&key, Change::KeepValues) });
+        rig.apply(rebuild(&key, SiblingSet::of(replaced.clone())));
+    }
+    check_whole(&rig, &key, &[(1, 1)]);
+}
+
 /// A rebuild of a damaged value may be in one batch with a later write.
 #[test]
 fn a_rebuild_keeps_the_values_of_its_own_batch() {
