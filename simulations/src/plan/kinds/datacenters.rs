@@ -31,7 +31,9 @@ pub(super) fn plan_run(schedule: &mut Schedule) {
         schedule.network.loss_ppm = 0;
         synchronise_clocks(schedule, &mut random);
     }
-    if is_calm || random.below(2) == 0 {
+    // Their reads ask only a majority, so only exchanges reach the other replicas.
+    let has_registers = schedule.tables.iter().any(|it| it.policy == ConflictPolicy::Register);
+    if is_calm || random.below(2) == 0 || has_registers {
         raise_floors_soon(schedule, &mut random);
         schedule.bucket_ends_ms = 6_000 + random.below(12_000);
     }
@@ -242,7 +244,17 @@ fn wipe_disks(schedule: &mut Schedule, random: &mut Random) {
 mod tests {
     use std::collections::BTreeMap;
 
+    use quoit_ring::ConflictPolicy;
+
     use crate::plan::{Fault, Kind, Profile, draw};
+
+    #[test]
+    fn runs_with_a_register_table_have_exchanges() {
+        for schedule in (0..400).map(|seed| draw(seed, Profile::Only(Kind::Datacenters))) {
+            let needs = schedule.tables.iter().any(|it| it.policy == ConflictPolicy::Register);
+            assert!(!needs || schedule.rarities.repair_interval_ms > 0, "seed {}", schedule.seed);
+        }
+    }
 
     #[test]
     fn each_table_has_levels_and_judged_runs_have_no_faults_but_cuts() {
