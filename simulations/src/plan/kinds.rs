@@ -173,10 +173,11 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
 }
 
 impl Schedule {
-    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues.
+    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues and the smallest memtables.
     pub(super) fn end_with_outage(&mut self) {
         let Rarities { operations_max, storage_requests_max, .. } = Rarities::default();
         self.rarities = Rarities { operations_max, storage_requests_max, ..self.rarities };
+        self.rarities.memory_bytes_max = self.rarities.memory_bytes_max.max(32_000);
         self.extras.has_outage = true;
     }
 }
