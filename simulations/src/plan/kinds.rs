@@ -173,11 +173,13 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
 }
 
 impl Schedule {
-    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues and the smallest memtables.
+    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues. They would also fill four small
+    /// memtables between two flushes, and a simulated node then refuses writes at once, where a real one waits.
     pub(super) fn end_with_outage(&mut self) {
-        let Rarities { operations_max, storage_requests_max, .. } = Rarities::default();
-        self.rarities = Rarities { operations_max, storage_requests_max, ..self.rarities };
-        self.rarities.memory_bytes_max = self.rarities.memory_bytes_max.max(32_000);
+        let Rarities { operations_max, storage_requests_max, memory_bytes_max, .. } =
+            Rarities::default();
+        self.rarities =
+            Rarities { operations_max, storage_requests_max, memory_bytes_max, ..self.rarities };
         self.extras.has_outage = true;
     }
 }

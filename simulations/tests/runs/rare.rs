@@ -1,21 +1,27 @@
 //! Seeds with coincidences that only some thousand runs bring, and that once had a checker report a correct store.
 
-use quoit_simulations::plan::{self, Profile};
+use quoit_simulations::plan::{self, Kind, Profile};
 use quoit_simulations::run::run;
 
-fn holds(seed: u64) {
-    let report = run(&plan::draw(seed, Profile::Wide), false);
+fn holds(seed: u64, profile: Profile) {
+    let report = run(&plan::draw(seed, profile), false);
     assert!(report.violation.is_none(), "{report}");
 }
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn throttling_for_lag_is_no_refusal_for_the_quota_of_another_table() {
-    holds(179_899_124_501_827);
+    holds(179_899_124_501_827, Profile::Wide);
 }
 
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_state_keeps_its_stamp_although_a_recovery_has_lost_the_index_of_its_table() {
-    holds(179_899_124_502_352);
+    holds(179_899_124_502_352, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_light_load_of_an_outage_does_not_fill_the_memtables() {
+    holds(179_903_178_500_073, Profile::Only(Kind::Outages));
 }
