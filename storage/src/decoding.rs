@@ -131,7 +131,9 @@ pub fn file_lists(bytes: &[u8]) {
         let family = list.family_mut(id).expect("the job is of a family");
         family.add_merge(&job.range, job.ages, Vec::new());
         assert_ne!(list, before, "a job has inputs");
-        assert_eq!(FileList::decode(&list.encode()).as_ref(), Ok(&list));
+        // The lists themselves may differ: one that has lost its last blob file no longer stores whether that was an old one.
+        let read = FileList::decode(&list.encode()).expect("a job leaves a sound list");
+        assert_eq!((read.families(), read.encode()), (list.families(), list.encode()));
     }
 }
 
