@@ -30,6 +30,8 @@ const PROGRAMS: [&str; 4] = ["curl", "openssl", "python3", "qemu-img"];
 const BASE_PORT: u16 = 7101;
 /// Deadline for the examples of one page, in seconds.
 const PAGE_SECONDS_MAX: &str = "900";
+/// Ends the jobs of the shell. One signal is not enough: a job that bash has just started can lose it.
+const STOP_JOBS: &str = "while kill $(jobs -rp) 2>/dev/null; do sleep 0.1; done";
 
 /// A command, with the lines that the page shows below it.
 struct Step {
@@ -147,7 +149,7 @@ fn run_in_shell(steps: &[Step], up: &Up) -> String {
     let programs = up.path("target/debug");
     fs::create_dir_all(&programs).expect("the folder is ours");
     std::os::unix::fs::symlink(PROGRAM, programs.join("quoit")).expect("the folder is ours");
-    let mut script = format!("PATH={programs:?}:$PATH\ntrap 'kill $(jobs -p); wait' EXIT\n");
+    let mut script = format!("PATH={programs:?}:$PATH\ntrap '{STOP_JOBS}' EXIT\n");
     for step in steps {
         script += &format!("{}\nprintf '\\n%s\\n' \"{END}$?\"\n", step.command);
     }
@@ -160,8 +162,11 @@ fn run_in_shell(steps: &[Step], up: &Up) -> String {
     shell.current_dir(up.scratch()).env("HOME", up.scratch()).env_remove("QUOIT_CLIENT");
     shell.env("AWS_EC2_METADATA_DISABLED", "true").stdin(Stdio::null());
     shell.stdout(output.try_clone().expect("a descriptor")).stderr(output);
-    shell.status().expect("every Linux has these programs");
-    String::from_utf8_lossy(&fs::read(up.path("output")).expect("it was made")).into_owned()
+    let status = shell.status().expect("every Linux has these programs");
+    let output = fs::read(up.path("output")).expect("it was made");
+    let output = String::from_utf8_lossy(&output).into_owned();
+    assert!(status.success(), "the shell has not ended properly ({status}): {output}");
+    output
 }
 
 /// Moves the ports of a cluster from one base to another.
