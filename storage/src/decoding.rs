@@ -131,7 +131,7 @@ pub fn file_lists(bytes: &[u8]) {
         let family = list.family_mut(id).expect("the job is of a family");
         family.add_merge(&job.range, job.ages, Vec::new());
         assert_ne!(list, before, "a job has inputs");
-        // The lists themselves may differ: one that has lost its last blob file no longer stores whether that was an old one.
+        // Do not compare whole lists: `has_only_old_blobs` is not encoded if no blob file is left.
         let read = FileList::decode(&list.encode()).expect("a job leaves a sound list");
         assert_eq!((read.families(), read.encode()), (list.families(), list.encode()));
     }
