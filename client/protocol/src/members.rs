@@ -24,6 +24,8 @@ pub const SHARDS_SINCE: u16 = 7;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
 /// joined or left, each node sends the record to all its clients in this way. Otherwise, after enough changes, an idle
 /// client might know no member any more. Older clients ignore such an answer.
+///
+/// A [`Failure`](crate::Failure) with this number says that the node is about to close its connections.
 pub const ANNOUNCED_RECORD: u64 = u64::MAX;
 
 /// Asks a node for the cluster record with its membership changes. Answered by [`Members`].

@@ -5,7 +5,7 @@ use quoit_protocol::{ClientResponse, RecordAnswer};
 use quoit_ring::{Epoch, NodeId};
 
 use crate::check::{self, AnswerFault};
-use crate::peer::{LinkState, PeerId};
+use crate::peer::{AVOID_US_MAX, LinkState, PeerId};
 use crate::pending::Attempt;
 use crate::{
     Answer, Effect, Instant, LinkFailure, LinkId, OperationId, Request, Session, transaction,
@@ -32,9 +32,14 @@ impl Session {
                 self.on_greeting(now, link, response, effects);
             }
             (LinkState::Up { .. }, PeerId::Node(_)) if request == ANNOUNCED_RECORD => {
-                if let ClientResponse::Record(answer) = response {
+                match response {
                     // A wrong record closes the connection. An older one changes nothing.
-                    let _ = self.take_record(now, link, *answer, effects);
+                    ClientResponse::Record(answer) => {
+                        _ = self.take_record(now, link, *answer, effects);
+                    }
+                    // The node stops. Its next connection ends the penalty.
+                    ClientResponse::Failure(_) => peer.avoid(now, AVOID_US_MAX),
+                    _ => {}
                 }
             }
             (LinkState::Up { .. }, PeerId::Node(node)) if peer.record_request == Some(request) => {

@@ -18,7 +18,7 @@ const RECONNECT_US_MAX: u64 = 10_000_000;
 const RESOLVED_RECONNECT_US_MAX: u64 = 1_000_000;
 /// First and longest time for which a node is put last after a timeout. The time doubles with each further timeout.
 const AVOID_US_MIN: u64 = 1_000_000;
-const AVOID_US_MAX: u64 = 30_000_000;
+pub(crate) const AVOID_US_MAX: u64 = 30_000_000;
 /// Minimum time without an answer after which a node is silent.
 const SILENT_US_MIN: u64 = 100_000;
 /// Each answer shortens the remembered longest wait by one part in this number.

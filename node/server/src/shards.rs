@@ -47,6 +47,17 @@ pub enum Ending {
     Left,
 }
 
+/// The steps of a stop at which the shards wait for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StopStep {
+    /// The shard has finished its operations. Those of another shard may still need it.
+    Drained,
+    /// The shard has delivered its hints.
+    HandedOver,
+    /// The shard may end. Until all may, it answers: clients and peers take the node for a whole.
+    Finished,
+}
+
 /// For each member, the addresses of its shards after the first one.
 pub(crate) type ShardAddresses = BTreeMap<NodeId, Vec<SocketAddr>>;
 
@@ -61,8 +72,6 @@ pub struct Shards {
     pub(crate) ending: watch::Sender<Option<Ending>>,
     /// Number of shards with reasons why they do not serve.
     unready: AtomicUsize,
-    /// Number of shards that have finished their operations, while the node stops.
-    drained: AtomicUsize,
 }
 
 struct Slot {
@@ -70,6 +79,7 @@ struct Slot {
     transport: Transport,
     unready: Mutex<Vec<String>>,
     observed: Mutex<Option<(Instant, Observation)>>,
+    reached: Mutex<Option<StopStep>>,
 }
 
 impl Shards {
@@ -79,10 +89,8 @@ impl Shards {
         let slot = |transport: &Transport| {
             let (post, queue) = unbounded_channel();
             let unready = Mutex::new(vec![STARTING.to_owned()]);
-            (
-                Slot { post, transport: transport.clone(), unready, observed: Mutex::default() },
-                queue,
-            )
+            let (observed, reached) = Default::default();
+            (Slot { post, transport: transport.clone(), unready, observed, reached }, queue)
         };
         let (slots, queues) = transports.iter().map(slot).unzip();
         let shards = Self {
@@ -92,7 +100,6 @@ impl Shards {
             latest: watch::Sender::default(),
             ending: watch::Sender::default(),
             unready: AtomicUsize::new(transports.len()),
-            drained: AtomicUsize::new(0),
         };
         (Arc::new(shards), queues)
     }
@@ -180,14 +187,13 @@ impl Shards {
         self.slots.iter().skip(1).any(|slot| lock(&slot.observed).as_ref().is_some_and(is_old))
     }
 
-    /// Notes that one more shard has finished its operations.
-    pub(crate) fn on_drained(&self) {
-        self.drained.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn on_reached(&self, shard: ShardId, step: StopStep) {
+        *lock(&self.slots[shard.index()].reached) = Some(step);
     }
 
-    /// Whether all shards have. Until then, an operation of one shard may need another.
-    pub(crate) fn are_drained(&self) -> bool {
-        self.drained.load(Ordering::Relaxed) == self.slots.len()
+    /// Whether all shards have reached this step, or a later one.
+    pub(crate) fn have_reached(&self, step: StopStep) -> bool {
+        self.slots.iter().all(|slot| *lock(&slot.reached) >= Some(step))
     }
 }
 

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use quoit_core::operation::not_done;
+use quoit_protocol::FailureCode;
+use quoit_protocol::members::ANNOUNCED_RECORD;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::EventLoop;
 use crate::log_target;
-use crate::shards::Ending;
+use crate::shards::{Ending, StopStep};
 
 /// How long a stopping node waits for the operations that it coordinates.
 const DRAIN_LIMIT: Duration = Duration::from_secs(5);
@@ -26,8 +29,12 @@ pub(super) enum Shutdown {
     Drained(Instant),
     /// Delivering hints to reachable nodes.
     HandingOver(Instant),
-    /// The node is leaving the gossip, so that the others know at once that it is gone.
-    LeavingGossip(JoinHandle<()>),
+    /// Waiting for the hints of the other shards.
+    HandedOver,
+    /// The first shard has told clients and peers that the node goes. Their last requests are still on the way.
+    Leaving(JoinHandle<()>),
+    /// Waiting for the first shard.
+    Finished,
     Done,
 }
 
@@ -47,19 +54,22 @@ impl EventLoop {
             Shutdown::Draining(since)
                 if self.core.operation_count() == 0 || self.is_late(since) =>
             {
-                self.shards.on_drained();
+                self.reach(StopStep::Drained);
                 self.advance_shutdown(Shutdown::Drained(since))
             }
             Shutdown::Drained(since) if self.splits() && since.elapsed() < SPLIT_DRAIN.0 => {
                 shutdown
             }
-            Shutdown::Drained(since) if self.shards.are_drained() || self.is_late(since) => {
+            Shutdown::Drained(since)
+                if self.shards.have_reached(StopStep::Drained) || self.is_late(since) =>
+            {
                 let (hints, shard) = (self.core.deliverable_hints(), self.logged_shard());
                 tracing::info!(
                     target: log_target::EVENT_LOOP,
                     unfinished = self.core.operation_count(), hints, shard, "drained"
                 );
                 if self.starts_again() {
+                    self.reach(StopStep::Finished);
                     return Shutdown::Done;
                 }
                 self.service.status(&format!("draining: delivering {hints} hints to other nodes"));
@@ -72,19 +82,36 @@ impl EventLoop {
                     target: log_target::EVENT_LOOP,
                     hints_left = self.core.deliverable_hints(), shard = self.logged_shard(), "handed over"
                 );
-                let Some(gossip) = self.gossip.take() else { return Shutdown::Done };
-                Shutdown::LeavingGossip(tokio::spawn(async move {
-                    if let Err(error) = gossip.shutdown().await {
-                        tracing::debug!(
-                            target: log_target::EVENT_LOOP,
-                            %error, "gossip had already stopped"
-                        );
-                    }
-                }))
+                self.reach(StopStep::HandedOver);
+                Shutdown::HandedOver
             }
-            Shutdown::LeavingGossip(task) if task.is_finished() => Shutdown::Done,
+            Shutdown::HandedOver if self.shards.have_reached(StopStep::HandedOver) => self.leave(),
+            Shutdown::Leaving(task) if task.is_finished() => self.finish(),
+            Shutdown::Finished if self.shards.have_reached(StopStep::Finished) => Shutdown::Done,
             other => other,
         }
+    }
+
+    fn reach(&self, step: StopStep) {
+        self.shards.on_reached(self.shard, step);
+    }
+
+    /// Tells clients and peers to send nothing more. The outcome of a write is unknown if it is on its way when the connection closes.
+    fn leave(&mut self) -> Shutdown {
+        let Some(gossip) = self.gossip.take() else { return self.finish() };
+        let farewell = not_done(FailureCode::NotServing, "this node is stopping").into();
+        self.transport.announce(self.callers.informed(), ANNOUNCED_RECORD, &farewell);
+        self.transport.flush();
+        Shutdown::Leaving(tokio::spawn(async move {
+            if let Err(error) = gossip.shutdown().await {
+                tracing::debug!(target: log_target::EVENT_LOOP, %error, "gossip had already stopped");
+            }
+        }))
+    }
+
+    fn finish(&mut self) -> Shutdown {
+        self.reach(StopStep::Finished);
+        self.advance_shutdown(Shutdown::Finished)
     }
 
     /// Whether the node stops only to start again with more shards.

@@ -29,6 +29,17 @@ fn an_idle_client_connects_to_members_that_a_node_announces() {
 }
 
 #[test]
+fn a_node_that_has_announced_its_stop_gets_no_write() {
+    let mut world = World::connected(2);
+    let response = failure(FailureCode::NotServing, false).into();
+    let farewell = Event::Received { link: LinkId(1), request: ANNOUNCED_RECORD, response };
+    assert_eq!(world.handle(farewell), []);
+    for _ in 0..3 {
+        assert_eq!(world.send(put(false)).1.link, LinkId(2));
+    }
+}
+
+#[test]
 fn a_change_of_members_is_sent_once_and_its_outcome_is_unknown_without_an_answer() {
     let change = || ChangeMembers { change: MembersChange::Cancel, deadline_ms: 0 };
     let to_one = Request::to(Some(NodeId(1)), change());
