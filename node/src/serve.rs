@@ -227,7 +227,7 @@ async fn watch_over(
     let directories = &services.directories;
     let may_be_balanced = reloader.running.http.data && reloader.running.node.name.is_some();
     let mut running = std::pin::pin!(ended(loops));
-    // A node that starts again drops its gossip, and does not leave it.
+    // A node that splits drops its gossip, and does not leave it.
     let gossip_end = async {
         let end = gossip_end.await;
         end.or_else(|error| if shards.ending().is_some() { Ok(()) } else { Err(error) })

@@ -19,13 +19,27 @@ pub(super) fn add_directories(launcher: &Launcher, nodes: &[&str], further: &str
     }
 }
 
+/// Writes the table `large`, which gives each of four shards more than 1 MiB. With memtables of that size, they move only on order.
+pub(super) fn fill_large(up: &Up, client: &blocking::Client) {
+    up.run(&["tables", "create", "large"]);
+    let (table, mut random) = (client.table("large").expect("made"), 1_u64);
+    for key in 0..160 {
+        let mut next = || {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (random ^ random >> 32).to_le_bytes()
+        };
+        let value = Vec::from_iter((0..1 << 14).flat_map(|_| next()));
+        table.put(key.to_string().as_str(), value, &Context::none()).expect("written");
+    }
+}
+
 /// The directories of the node at this position, as `quoit disks` shows them.
 fn listed(up: &Up, node: usize) -> Vec<Value> {
     up.nodes_of(&["disks"])[node]["directories"].as_array().cloned().unwrap_or_default()
 }
 
 /// The number of shards in each directory of a node, and a `!` for one that does not work.
-fn shares(up: &Up, node: usize) -> String {
+pub(super) fn shares(up: &Up, node: usize) -> String {
     let share = |it: &Value| {
         let count = it["shards"].as_array().expect("a list").len();
         format!("{count}{}", if it["state"] == "working" { "" } else { "!" })
@@ -132,17 +146,7 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     let before = {
         let client = up.client();
         fill(&up, &client);
-        // Too much to be moved without an order. The keys are many, so that each shard gets more than 1 MiB of them.
-        up.run(&["tables", "create", "large"]);
-        let (table, mut random) = (client.table("large").expect("made"), 1_u64);
-        for key in 0..160 {
-            let mut next = || {
-                random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                (random ^ random >> 32).to_le_bytes()
-            };
-            let value = Vec::from_iter((0..1 << 14).flat_map(|_| next()));
-            table.put(key.to_string().as_str(), value, &Context::none()).expect("written");
-        }
+        fill_large(&up, &client);
         ["names", "carts", "large"].map(|table| held(&client, table))
     };
     up.run(&["snapshot", "create", "flushed"]);

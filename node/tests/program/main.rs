@@ -38,6 +38,7 @@ mod replicas;
 mod schemas;
 mod security;
 mod shards;
+mod stops;
 mod systemd;
 mod tracking;
 mod transactions;

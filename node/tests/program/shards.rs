@@ -210,32 +210,6 @@ fn a_silent_member_has_not_confirmed_a_split() {
     up.stop();
 }
 
-/// A write of a `register` table is never repeated, so each one fails that a stopping node leaves without an answer.
-#[test]
-#[ignore = "slow: .ci/run stories"]
-fn no_write_fails_while_a_node_with_several_shards_stops() {
-    let up = cluster().start();
-    up.run(&["shards", "4", "--yes"]);
-    up.run(&["tables", "create", "t", "--policy", "register"]);
-    up.wait_for_states(&["serving"; 3]);
-    let (client, stop, done) = (up.client(), AtomicBool::new(false), AtomicU64::new(0));
-    let table = client.table("t").expect("there");
-    std::thread::scope(|scope| {
-        let _stopper = Stopper(&stop);
-        let write_on = || {
-            while !stop.load(Ordering::Relaxed) {
-                let key = done.fetch_add(1, Ordering::Relaxed).to_string();
-                table.put(key.as_str(), "v", &Context::none()).expect("no write fails");
-            }
-        };
-        (0..8).for_each(|_| drop(scope.spawn(write_on)));
-        until("writes succeed", || done.load(Ordering::Relaxed) > 100);
-        up.signal("n3", Signal::TERM);
-        up.wait_for("n3 died");
-    });
-    up.stop();
-}
-
 /// Asks for a split as the command of an earlier release does: without asking the members first.
 #[tokio::main(flavor = "current_thread")]
 async fn refusal_of_unchecked_split(up: &Up) -> String {

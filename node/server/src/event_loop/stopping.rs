@@ -68,7 +68,7 @@ impl EventLoop {
                     target: log_target::EVENT_LOOP,
                     unfinished = self.core.operation_count(), hints, shard, "drained"
                 );
-                if self.starts_again() {
+                if self.splits() {
                     self.reach(StopStep::Finished);
                     return Shutdown::Done;
                 }
@@ -76,7 +76,9 @@ impl EventLoop {
                 Shutdown::HandingOver(since)
             }
             Shutdown::HandingOver(since)
-                if self.core.deliverable_hints() == 0 || since.elapsed() >= HAND_OVER_LIMIT =>
+                if self.core.deliverable_hints() == 0
+                    || self.starts_again()
+                    || since.elapsed() >= HAND_OVER_LIMIT =>
             {
                 tracing::info!(
                     target: log_target::EVENT_LOOP,
