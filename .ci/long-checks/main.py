@@ -21,6 +21,8 @@ CORES = len(os.sched_getaffinity(0))
 ROWS = [(["suite", "tests"], 1), (["load", "fuzz"], 1), (["kinds", "seeds"], CORES)]
 # It proves the code after the last fix, so it waits until all other checks have passed.
 LAST = "further"
+# The checks whose programs could not be built in this call. Their earlier results say nothing about the present code.
+unbuilt: set[str] = set()
 
 
 def main() -> int:
@@ -82,6 +84,7 @@ def run_row(names: Sequence[str], width: int, journal: Journal) -> None:
             commit = check.build()
         except processes.BuildError as error:
             print(f"{name}: {error}", flush=True)
+            unbuilt.add(name)
             continue
         waiting = [it for it in check.pieces() if not journal.has_passed(name, it.name)]
         with ThreadPoolExecutor(width) as pool:
@@ -104,7 +107,7 @@ def run_piece(check: str, piece: Piece, commit: str, journal: Journal) -> None:
 
 
 def has_passed(name: str, journal: Journal) -> bool:
-    pieces = CHECKS[name].pieces()
+    pieces = [] if name in unbuilt else CHECKS[name].pieces()
     return bool(pieces) and all(
         journal.has_passed(name, piece.name) for piece in pieces
     )

@@ -89,7 +89,8 @@ impl TestOptions {
             directory: self.directory.clone(),
             disks: self.nemesis.disks(),
             repair_interval_seconds: self.nemesis.repair_interval_seconds(),
-            shards: self.shards,
+            // On a large host, the default is more than the ports that a relay forwards.
+            shards: self.shards.or(self.nemesis.disturbs_packets().then_some(1)),
             seed: self.seed,
             plant: self.plant.clone(),
             is_network_disturbed: self.nemesis.disturbs_packets(),

@@ -51,9 +51,7 @@ impl Levels {
         self.add(BACKUPS, "bucket", time, archive.size_bytes() as f64 / MIB);
         for (at, node) in cluster.nodes.iter().enumerate() {
             let metrics = cluster.fetch(at, "/metrics").await.unwrap_or_default();
-            if greatest(&metrics, "quoit_serving") != Some(1.0) {
-                continue;
-            }
+            let is_serving = greatest(&metrics, "quoit_serving") == Some(1.0);
             let files =
                 node.process_id().and_then(|id| fs::read_dir(format!("/proc/{id}/fd")).ok());
             let memory = greatest(&metrics, "quoit_process_resident_memory_bytes");
@@ -66,7 +64,8 @@ impl Levels {
                 (TOMBSTONES, tombstones.map(|count| count / 1e3)),
             ] {
                 // A measure that is never there must not pass.
-                self.add(measure, &node.id().to_string(), time, value.unwrap_or(f64::NAN));
+                let value = value.filter(|_| is_serving).unwrap_or(f64::NAN);
+                self.add(measure, &node.id().to_string(), time, value);
             }
         }
     }
