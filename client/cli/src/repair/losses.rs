@@ -89,7 +89,7 @@ impl Losses {
         }
         let damaged = self.damaged_keys.get(&node).filter(|count| **count > 0).map(|count| {
             format!(
-                "{node} has {}, and deletes those that no other replica has",
+                "{node} has {}, and deletes those that no other replica has: the feeds of their tables end, and the indexes are built anew",
                 count_of(*count, "damaged key")
             )
         });

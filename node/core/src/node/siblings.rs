@@ -233,7 +233,6 @@ impl NodeCore {
             Question::AcceptLoss(accept) => {
                 if accept.vnode.is_none_or(|it| self.shard().is_whole() || self.cluster.has(it)) {
                     self.accept_loss(accept.vnode, now, effects);
-                    self.shard.scrub.damaged.give_up(accept.vnode, &mut turn!(self, now, effects));
                 }
                 self.on_ask_status(to, StatusDetail::Nothing, now, effects);
             }

@@ -29,7 +29,7 @@ impl NodeCore {
         for vnode in std::mem::take(&mut self.shard.waiting_losses) {
             let tables = self.tables_to_interrupt(vnode);
             if tables.is_empty() {
-                self.shard.recovery.accept_loss(vnode);
+                self.give_up_lost_data(vnode, now, effects);
                 self.trust_refilled_vnodes(now, effects);
             } else {
                 steps.extend(tables.into_iter().map(|table| (table, TrackingStep::Interrupt)));
@@ -121,7 +121,7 @@ impl NodeCore {
         effects: &mut Effects,
     ) -> usize {
         if self.tables_to_interrupt(vnode).is_empty() {
-            return self.shard.recovery.accept_loss(vnode);
+            return self.give_up_lost_data(vnode, now, effects);
         }
         self.shard.waiting_losses.insert(vnode);
         self.shard.sweeps.wake(now.instant);
@@ -133,16 +133,31 @@ impl NodeCore {
         0
     }
 
-    /// The tracked tables of which this replica has lost data in one virtual node, or in any.
+    /// Deletes the lost keys, and ends the refills. Returns the number of these.
+    fn give_up_lost_data(
+        &mut self,
+        vnode: Option<VnodeIndex>,
+        now: Now,
+        effects: &mut Effects,
+    ) -> usize {
+        self.shard.scrub.damaged.give_up(vnode, &mut turn!(self, now, effects));
+        self.shard.recovery.accept_loss(vnode)
+    }
+
+    /// The tracked tables of which this replica has lost data in one virtual node, or in any: the whole of it, or single keys. Those of
+    /// hidden tables count for their owner.
     fn tables_to_interrupt(&self, wanted: Option<VnodeIndex>) -> Vec<TableId> {
         let Some(record) = self.record() else { return Vec::new() };
         let (own, recovery) = (self.cluster.own(), &self.shard.recovery);
+        let keys = self.shard.scrub.damaged.lost(wanted, &self.cluster).into_iter();
+        let with_lost_keys = Vec::from_iter(keys.map(|(_, it)| it.kind().owner().unwrap_or(it.id)));
         let is_lost = |table: &&Table| {
             let mut lost = recovery.lost().filter(|vnode| wanted.is_none_or(|it| it == *vnode));
-            lost.any(|vnode| {
-                recovery.distrust(vnode).is_some_and(|it| it.concerns(table.placement()))
-                    && record.is_primary(own, vnode, table.placement())
-            })
+            with_lost_keys.contains(&table.id)
+                || lost.any(|vnode| {
+                    recovery.distrust(vnode).is_some_and(|it| it.concerns(table.placement()))
+                        && record.is_primary(own, vnode, table.placement())
+                })
         };
         record
             .tables

@@ -225,7 +225,7 @@ impl Scrub {
 
     /// The damage that is not repaired yet, as texts for `quoit status`.
     pub(crate) fn problems(&self, cluster: &Cluster) -> Vec<String> {
-        let (lost, mut problems) = (self.damaged.lost(cluster), Vec::new());
+        let (lost, mut problems) = (self.damaged.lost(None, cluster), Vec::new());
         if let Some((key, table)) = lost.first() {
             problems.push(format!(
                 "{} keys have lost data that no other replica has, such as one of table {} in vnode {}: no snapshot or backup is \

@@ -76,13 +76,18 @@ impl DamagedKeys {
         }
     }
 
-    /// The keys that nobody can rebuild, with their tables. Coders rebuild fragments.
-    pub(super) fn lost<'a>(&self, cluster: &'a Cluster) -> Vec<(StoredKey, &'a Table)> {
+    /// The keys that nobody can rebuild in one virtual node or in any, with their tables. Coders rebuild fragments.
+    pub(crate) fn lost<'a>(
+        &self,
+        wanted: Option<VnodeIndex>,
+        cluster: &'a Cluster,
+    ) -> Vec<(StoredKey, &'a Table)> {
         let lost = |key: &StoredKey| {
             let record = cluster.consensus.current()?;
             let table = record.table_by_id(key.table()).filter(|it| it.kind().seat().is_none())?;
-            let replicas = record.primaries(record.vnodes.vnode_of(key.token()), table.placement());
-            replicas.eq([cluster.own()]).then(|| (key.clone(), table))
+            let vnode = record.vnodes.vnode_of(key.token());
+            let is_alone = record.primaries(vnode, table.placement()).eq([cluster.own()]);
+            (is_alone && wanted.is_none_or(|it| it == vnode)).then(|| (key.clone(), table))
         };
         self.keys.keys().filter_map(lost).collect()
     }
@@ -105,19 +110,16 @@ impl DamagedKeys {
 
     /// Deletes the lost keys of a virtual node, or of all. The store keeps a key that is intact again.
     pub(crate) fn give_up(&mut self, vnode: Option<VnodeIndex>, turn: &mut Turn<'_>) {
-        let Some(record) = turn.cluster.consensus.current() else { return };
         let mut mutations = Vec::new();
-        for (key, table) in self.lost(turn.cluster) {
-            if vnode.is_none_or(|it| it == record.vnodes.vnode_of(key.token())) {
-                self.keys.remove(&key);
-                mutations.push(Mutation {
-                    key,
-                    placement: table.placement(),
-                    policy: table.options.policy,
-                    change: Change::DropDamaged,
-                    values: Vec::new(),
-                });
-            }
+        for (key, table) in self.lost(vnode, turn.cluster) {
+            self.keys.remove(&key);
+            mutations.push(Mutation {
+                key,
+                placement: table.placement(),
+                policy: table.options.policy,
+                change: Change::DropDamaged,
+                values: Vec::new(),
+            });
         }
         if !mutations.is_empty() {
             let request = StorageRequest::ApplyMany { mutations, saving: Saving::Synced };

@@ -57,6 +57,37 @@ fn an_accepted_loss_ends_the_feed_before_its_lane_goes_on() {
 }
 
 #[test]
+fn a_single_lost_key_of_a_table_or_of_its_log_is_given_up_only_after_the_end_of_the_feed() {
+    for is_of_log in [true, false] {
+        let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+        let world = World::with(1, 3, |config| config.scrub_period_ms = 5_000);
+        let mut it = untracked(world, lonely);
+        let before = track_documents(&mut it);
+        // For a moment, the state of the lane has the value too.
+        it.world.put(node(1), it.table, put("k", &"long ".repeat(20_000))).expect("all nodes run");
+        it.world.run_ms(100);
+        let lane = lane_partition(it.table, Lane(0));
+        let lane = str::from_utf8(&lane).expect("small numbers");
+        let (table, name) = if is_of_log { (before.log, lane) } else { (it.table, "k") };
+        let owner = it.world.primaries(table, name)[0];
+        it.world.damage_value(owner, table, name);
+        it.world.run_ms(10_000);
+
+        // Without the other voters, the feed cannot end.
+        let others = Vec::from_iter((1..=3).map(node).filter(|id| *id != owner));
+        others.iter().for_each(|id| it.world.crash(*id, false));
+        accept_losses(&mut it.world, &[owner.0]);
+        it.world.run_ms(2_000);
+        assert!(problems(&mut it).contains("no other replica has"));
+        others.iter().for_each(|id| it.world.start(*id));
+        it.world.run_ms(10_000);
+        assert!(!problems(&mut it).contains("no other replica has"));
+        it.world.put(owner, it.table, put("k", "v")).expect("nothing is damaged any more");
+        check_interrupted(&mut it, &before);
+    }
+}
+
+#[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() {
     let mut it = registers(World::with(2, 3, often));
