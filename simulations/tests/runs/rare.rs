@@ -25,3 +25,9 @@ fn a_state_keeps_its_stamp_although_a_recovery_has_lost_the_index_of_its_table()
 fn the_light_load_of_an_outage_does_not_fill_the_memtables() {
     holds(179_903_178_500_073, Profile::Only(Kind::Outages));
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_jobs_of_a_bucket_get_enough_time_across_datacenters() {
+    holds(179_906_062_701_559, Profile::Wide);
+}

@@ -20,6 +20,9 @@ use crate::world::World;
 const TASKS_END_US: u64 = 900_000_000;
 /// Maximum number of attempts to read everything, and of passes of the worker. A grace period passes between two.
 pub(super) const ROUNDS_MAX: u32 = 40;
+/// Maximum number of grace periods for the jobs of the nodes. An upload needs three of their ticks, and across datacenters a tick with
+/// all steps of a pass takes half a minute.
+const JOB_ROUNDS_MAX: u32 = 160;
 /// The number of the operations in this file.
 const ID: u32 = 1 << 24;
 
@@ -137,7 +140,7 @@ impl User {
         let mut coder = self.coder(Arc::clone(&counts));
         let (mut worker, mut found) =
             (Worker::new(self.directory.clone(), &self.table, counts), Err(Error::Contended));
-        for _ in 0..ROUNDS_MAX {
+        for _ in 0..if works { ROUNDS_MAX } else { JOB_ROUNDS_MAX } {
             let pass = async {
                 if !works {
                     return self.stock(record).await;
