@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use quoit_protocol::transaction::{IDEMPOTENCY_MS, TransactionVerdict};
 use quoit_protocol::{Failure, FailureCode, Got};
+use quoit_ring::{ClusterRecord, Table};
 
 use super::{Call, Phase, Surroundings, faulty_answer};
 use crate::messages::decision::{Decision, key_of};
@@ -138,8 +139,11 @@ impl Call {
     fn note_other_homes(&mut self, around: &Surroundings<'_, '_>) {
         let record = around.turn.cluster.consensus.current().filter(|_| self.parts.is_named);
         let tables = self.parts.steps.iter().filter_map(|step| record?.table_by_id(step.table));
-        // Numbers for each datacenter add up differently when a datacenter comes or goes.
-        let may_have_moved = tables.clone().any(|it| it.is_rescaled || !it.datacenters.is_empty());
+        // When a datacenter comes or goes, numbers for each datacenter add up differently, and clients see no N above the members.
+        let placements = tables.clone().map(Table::placement);
+        let may_have_moved = tables.clone().any(|it| it.is_rescaled || !it.datacenters.is_empty())
+            || (record.is_some_and(ClusterRecord::is_separate)
+                && placements.clone().min() != placements.max());
         let others = tables
             .filter(|it| may_have_moved && it.id != self.parts.home)
             .filter_map(|it| it.decisions);

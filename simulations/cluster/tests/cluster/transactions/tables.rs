@@ -7,7 +7,7 @@ use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::Bank;
 use crate::closings::often;
-use crate::world::{World, node, options};
+use crate::world::{WEST_AND_EAST, World, node, options};
 
 fn drop_table(world: &mut World, at: NodeId) {
     let change = TableChange::Drop { name: "t".to_owned() };
@@ -115,6 +115,23 @@ fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
     let twins = [send(&mut bank, "second", other, 1), send(&mut bank, "second", table, 2)];
     assert!(twins.map(|it| verdict(&mut bank, it)).contains(&TransactionVerdict::DoneEarlier));
     assert_eq!(bank.read("a"), "2");
+}
+
+/// Clients see no N above the number of members. So the tables' numbers may become equal when a datacenter has gone.
+#[test]
+fn a_named_id_pays_once_at_any_home_of_a_cluster_with_datacenters() {
+    let mut bank = Bank::in_world(World::placed(3, &WEST_AND_EAST, 4, often));
+    let narrow = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
+    let other = bank.world.table("other", narrow);
+    let steps = vec![bank.add("a", 1), Step { table: other, ..bank.add("b", 1) }];
+    let verdicts = [bank.table, other].map(|home| {
+        let call = bank.call(node(1), steps.clone());
+        let mut call = Transact { id: "once".into(), is_named: true, ..*call };
+        call.head = bank.world.head(node(1), home, &call.id);
+        let request = bank.world.send(node(1), Box::new(call));
+        bank.wait(request).expect("all are up").verdict
+    });
+    assert_eq!(verdicts, [TransactionVerdict::Done, TransactionVerdict::DoneEarlier]);
 }
 
 #[test]
