@@ -19,6 +19,7 @@ use quoit_ring::tracking::{Feed, FeedId, FeedOptions, LaneCount, Phase, Tracking
 use quoit_ring::{ClusterRecord, Epoch, Table, TableId, WallTime};
 use quoit_simulated_cluster::SimulatedCluster;
 use quoit_storage::layout::StoredKey;
+use quoit_storage::version::Dot;
 
 pub(super) use self::rounds::{is_majority, stored_key};
 use super::tasks::Role;
@@ -38,6 +39,8 @@ pub(super) struct TrackingUsers {
     /// The tables that are tracked, each with the epoch since which it is.
     tracked_since: BTreeMap<TableId, Epoch>,
     kept_earlier: KeptEarlier,
+    /// The ballots of the states with a stamp and an expiry that were made while their table published nothing. They are never due.
+    unfollowed: BTreeSet<Dot>,
     /// When the expiry attributes of the table of items have ended.
     rules_ended: BTreeSet<WallTime>,
     /// The numbers of the tables whose hidden tables a loss may have harmed.

@@ -31,3 +31,9 @@ fn the_light_load_of_an_outage_does_not_fill_the_memtables() {
 fn the_jobs_of_a_bucket_get_enough_time_across_datacenters() {
     holds(179_906_062_701_559, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_new_index_leaves_alone_an_expired_value_with_the_stamp_of_an_ended_feed() {
+    holds(179_906_062_703_486, Profile::Wide);
+}

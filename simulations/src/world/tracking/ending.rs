@@ -140,7 +140,8 @@ impl World {
             }
             let version = set_of(&row.read.found)?.versions().last()?.clone();
             // The sweep of an index passes over an older value that gets no entry. Only a feed needs the expiry of this value.
-            let is_followed = table.feed().is_some() || version.extension.is_some();
+            let is_older = version.extension.is_none() || self.tracking.unfollowed.contains(&version.dot);
+            let is_followed = table.feed().is_some() || !is_older;
             outboxes::has_work(&version, table.is_tracked() && is_followed, now).then(|| {
                 let events = version.extension.as_ref().map(|it| it.outbox.len());
                 let (ballot, due, expires) = (version.dot, version.due(), version.expires);

@@ -65,6 +65,10 @@ impl World {
             _ => keeps,
         };
         stamps::check_extension(&mut self.checks.stamps, version, keeps);
+        let is_publishing = table.tracking.as_ref().is_some_and(|it| it.is_publishing());
+        if !is_publishing && version.extension.is_some() && version.expires.is_some() {
+            self.tracking.unfollowed.insert(version.dot);
+        }
         if !self.follows_decided_states() {
             return;
         }
