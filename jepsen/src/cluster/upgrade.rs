@@ -36,6 +36,17 @@ impl Cluster {
         self.nodes.iter().any(|node| !node.runs(&self.program))
     }
 
+    /// Whether a node runs version 0.3.0 with several shards. These end before the first one tells anybody, and leave their last
+    /// requests unanswered. No client and no peer can prevent that.
+    pub(crate) async fn stops_shards_early(&self, at: usize, client: &Client) -> bool {
+        let version = self.nodes[at].program().run(&["--version"], ANSWER_TIMEOUT).await;
+        if !version.is_ok_and(|it| it.starts_with("quoit 0.3.0 ")) {
+            return false;
+        }
+        let record = client.members(None).await.ok().and_then(|members| members.record);
+        record.is_some_and(|it| it.shard_count().get() > 1)
+    }
+
     /// Restarts a node with the program that is tested, as operators do: it finishes its work first.
     pub(crate) async fn upgrade(&mut self, at: usize) -> Result<(), ClusterError> {
         self.nodes[at].stop_for(&self.program).await?;

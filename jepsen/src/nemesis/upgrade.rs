@@ -2,7 +2,7 @@
 //! another.
 
 use super::Scene;
-use crate::checker::AVAILABLE;
+use crate::checker::{AVAILABLE, UNANSWERED};
 use crate::cluster::ClusterError;
 
 /// How long each mixture of old and new nodes serves, in milliseconds.
@@ -22,7 +22,11 @@ pub(super) async fn upgrade_in_turn(
         }
         let description = format!("{} is upgraded", scene.cluster.nodes[at].id());
         scene.recorder.fault_begins(&description);
+        let is_abrupt = scene.cluster.stops_shards_early(at, scene.client).await;
+        let mark = |text| is_abrupt.then(|| scene.recorder.nemesis(UNANSWERED, text, &description));
+        mark("an old node with several shards stops");
         scene.cluster.upgrade(at).await?;
+        mark("it has stopped");
         scene.cluster.wait_until_recovered(scene.client).await?;
         let old = scene.cluster.nodes_with_fixed_members().await;
         scene.cluster.check_change_of_members(&old).await?;
