@@ -37,3 +37,9 @@ fn the_jobs_of_a_bucket_get_enough_time_across_datacenters() {
 fn a_new_index_leaves_alone_an_expired_value_with_the_stamp_of_an_ended_feed() {
     holds(179_906_062_703_486, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_cut_time_of_an_expiry_is_not_taken_for_that_of_its_write() {
+    holds(179_906_062_706_838, Profile::Wide);
+}

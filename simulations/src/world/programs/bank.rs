@@ -19,7 +19,8 @@ use std::time::Duration;
 use futures_util::future::{join, join_all, join4};
 use quoit_client::tracking::{Awaited, FeedOptions, History, LaneCount, TrackingChange, WaitError};
 use quoit_client::{Context, Key, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
-use quoit_ring::{HybridTime, TableId};
+use quoit_ring::TableId;
+use quoit_storage::version::{Actor, Dot};
 
 use super::{Outcome, Program};
 use crate::plan::transactions::clock_error_ms;
@@ -167,8 +168,8 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
         if outcome.as_ref().is_err_and(|error| !error.class().is_unknown) {
             continue;
         }
-        let dot = outcome.ok().map(|written| written.dot.time);
-        let time = dot.map(HybridTime::wall);
+        let dot = outcome.ok().map(|it| Dot { time: it.dot.time, actor: Actor(it.dot.actor) });
+        let time = dot.map(|it| it.time.wall());
         let allowed = time.map(|it| (if it.0 <= slowest.0 + TIMELY_MS { it } else { slowest }, it));
         let id = table.definition().id;
         let stored = link.look(move |world, _| stored_cut(world, id, key, dot?)).await;
@@ -182,17 +183,12 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
     }
 }
 
-/// The cut time that the replicas have stored for a write; `None` if its round has made a later write too.
-fn stored_cut(
-    world: &World,
-    table: TableId,
-    key: &'static str,
-    dot: HybridTime,
-) -> Option<WallTime> {
+/// The cut time that the replicas have stored for a write; `None` if its first decided state has a later write or its expiry too.
+fn stored_cut(world: &World, table: TableId, key: &'static str, dot: Dot) -> Option<WallTime> {
     let key = Key { partition: key.into(), sort: Default::default() };
     let line = world.decisions.line(&stored_key(world.newest_record(), table, &key))?;
     let mut extensions = line.states().filter_map(|state| state.version.extension.as_deref());
-    extensions.find(|it| it.stamp.is_some_and(|stamp| stamp.dot.time == dot)).map(|it| it.cut)
+    extensions.find(|it| it.stamp.is_some_and(|stamp| stamp.dot == dot)).map(|it| it.cut)
 }
 
 /// Turns the history on, the feed on and off, and begins restores.
