@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, HybridTime, ShardId, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, ShardId, TableId, VnodeIndex};
 use quoit_simulated_cluster::DiskCopy;
 
 use crate::invariants::by_shard::ByShard;
@@ -50,6 +50,9 @@ pub(super) struct History {
     /// When the machine last lost data that it had acknowledged: by a wiped or replaced disk, or by
     /// a power failure before a sync.
     pub(super) lost_data_us: Option<u64>,
+    /// The first table that no record of the machine has had so far, and at its latest power failure.
+    pub(super) next_table: Option<TableId>,
+    pub(super) next_table_at_power_failure: Option<TableId>,
     /// When the machine has last lost data that was synced. `register` tables have no other data.
     pub(super) lost_synced_us: Option<u64>,
     /// Whether a power failure has taken writes that were not synced, and the node does not count everywhere yet.

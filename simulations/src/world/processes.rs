@@ -89,6 +89,7 @@ impl World {
         history.durable.clear();
         history.lost_data_us = Some(cluster.time_us());
         history.has_lost_unsynced = true;
+        history.next_table_at_power_failure = history.next_table;
         if history.standing != Standing::Gone {
             let has_others = self.may_lose_disk(cluster, node);
             self.on_loss(cluster, if has_others { Loss::Power } else { Loss::PowerWithoutOthers });

@@ -93,6 +93,8 @@ impl Watcher for World {
     }
 
     fn on_followed(&mut self, cluster: &mut SimulatedCluster, at: At, record: Box<ClusterRecord>) {
+        let next_table = &mut self.histories[at.node].next_table;
+        *next_table = Some(record.table_id_next).max(*next_table);
         // A stopped shard follows records only in memory, and nothing depends on them.
         if cluster.shard(at).core.stop_reason().is_none() {
             self.observe_record(cluster, at, record);

@@ -43,3 +43,9 @@ fn a_new_index_leaves_alone_an_expired_value_with_the_stamp_of_an_ended_feed() {
 fn the_cut_time_of_an_expiry_is_not_taken_for_that_of_its_write() {
     holds(179_906_062_706_838, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_power_failure_costs_nothing_of_a_table_that_the_node_did_not_know() {
+    holds(179_906_062_707_736, Profile::Wide);
+}
