@@ -1,10 +1,10 @@
 //! Reads what the nodes use, and judges whether it levels off.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::Cluster;
@@ -30,12 +30,16 @@ struct Measure {
 }
 
 const MEMORY: Measure = Measure { name: "memory, MiB", noise: 0, level_from: 3 };
-const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 5, level_from: 3 };
+/// All descriptors but the first one of each table file.
+const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 2, level_from: 3 };
+/// Each merge and each large value changes their number.
+const TABLE_FILES: Measure = Measure { name: "open table files", noise: 15, level_from: 3 };
 const DISK: Measure = Measure { name: "disk, MiB", noise: 0, level_from: 3 };
 /// The backups show the disks of the last quarter of an hour.
 const BACKUPS: Measure = Measure { name: "backups, MiB", noise: 0, level_from: 4 };
 const LAG: Measure = Measure { name: "lag, s", noise: 1, level_from: 3 };
-const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 1, level_from: 3 };
+/// A garbage collection takes 25,000 at once, and a part has one or two of them.
+const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 5, level_from: 3 };
 
 /// The readings so far, by measure and by the name of a node or of the archive. Each has its time.
 #[derive(Default)]
@@ -52,13 +56,13 @@ impl Levels {
         for (at, node) in cluster.nodes.iter().enumerate() {
             let metrics = cluster.fetch(at, "/metrics").await.unwrap_or_default();
             let is_serving = greatest(&metrics, "quoit_serving") == Some(1.0);
-            let files =
-                node.process_id().and_then(|id| fs::read_dir(format!("/proc/{id}/fd")).ok());
+            let (table_files, others) = node.process_id().and_then(count_descriptors).unzip();
             let memory = greatest(&metrics, "quoit_process_resident_memory_bytes");
             let tombstones = greatest(&metrics, "quoit_keys{kind=\"tombstone\"}");
             for (measure, value) in [
                 (MEMORY, memory.map(|bytes| bytes / MIB)),
-                (DESCRIPTORS, files.map(|files| files.count() as f64)),
+                (DESCRIPTORS, others.map(|count| count as f64)),
+                (TABLE_FILES, table_files.map(|count| count as f64)),
                 (DISK, Some(size_bytes(&node.data()) as f64 / MIB)),
                 (LAG, greatest(&metrics, "quoit_table_lag_seconds")),
                 (TOMBSTONES, tombstones.map(|count| count / 1e3)),
@@ -130,6 +134,17 @@ fn greatest(metrics: &str, name: &str) -> Option<f64> {
     own.filter_map(|rest| rest.rsplit(' ').next()?.parse().ok()).reduce(f64::max)
 }
 
+/// The number of table files that a process has open, and that of its other descriptors. A deleted file belongs to the others.
+fn count_descriptors(process: u32) -> Option<(usize, usize)> {
+    let links = fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten();
+    let targets = Vec::from_iter(links.filter_map(|link| fs::read_link(link.path()).ok()));
+    let is_table_file = |path: &&PathBuf| {
+        path.parent().is_some_and(|folder| folder.ends_with("tables/tables")) && path.exists()
+    };
+    let table_files = BTreeSet::from_iter(targets.iter().filter(is_table_file)).len();
+    Some((table_files, targets.len() - table_files))
+}
+
 /// The space that a file or a folder takes. Files that vanish meanwhile count as empty.
 fn size_bytes(path: &Path) -> u64 {
     match fs::read_dir(path) {
@@ -143,26 +158,35 @@ fn size_bytes(path: &Path) -> u64 {
 mod tests {
     use super::*;
 
-    fn judge(value_at_minute: impl Fn(f64) -> f64) -> Result<(), String> {
+    fn judge(measure: Measure, value_at_minute: impl Fn(f64) -> f64) -> Result<(), String> {
         let mut levels = Levels::default();
         for minute in 1..=120_u32 {
             let time = Duration::from_secs(60) * minute;
-            levels.add(MEMORY, "n1", time, value_at_minute(minute.into()));
+            levels.add(measure, "n1", time, value_at_minute(minute.into()));
         }
         levels.check()
     }
 
     #[test]
     fn a_level_may_rise_for_an_hour_and_swing_but_not_keep_rising() {
-        assert_eq!(judge(|minute| minute.min(60.0)), Ok(()));
-        assert_eq!(judge(|minute| 100.0 + minute % 17.5), Ok(()));
-        let leak = judge(|minute| 100.0 + minute / 2.0).expect_err("it has not stopped");
+        assert_eq!(judge(MEMORY, |minute| minute.min(60.0)), Ok(()));
+        assert_eq!(judge(MEMORY, |minute| 100.0 + minute % 17.5), Ok(()));
+        let leak = judge(MEMORY, |minute| 100.0 + minute / 2.0).expect_err("it has not stopped");
         assert_eq!(leak, "n1: memory, MiB from 134.8 to 155.0");
     }
 
     #[test]
+    fn tombstones_may_be_collected_at_any_moment_but_not_stay() {
+        for shift in 0..17 {
+            let swing = |minute| 10.0 + 1.5 * ((minute + f64::from(shift)) % 17.0);
+            assert_eq!(judge(TOMBSTONES, swing), Ok(()), "{shift}");
+        }
+        assert!(judge(TOMBSTONES, |minute| 1.5 * minute).is_err());
+    }
+
+    #[test]
     fn a_measure_without_readings_does_not_pass() {
-        assert!(judge(|_| f64::NAN).is_err());
+        assert!(judge(MEMORY, |_| f64::NAN).is_err());
     }
 
     #[test]
