@@ -271,7 +271,9 @@ impl AntiEntropy {
         self.follow_members(turn);
         self.follow_refill(is_refilling, turn);
         let now = turn.instant();
-        let peers: Vec<NodeId> = self.peers.keys().copied().collect();
+        // Who has waited longest gets a free place, or a virtual node that another exchange has released.
+        let mut peers: Vec<NodeId> = self.peers.keys().copied().collect();
+        peers.sort_by_key(|id| self.peers[id].last.as_ref().map(|last| last.ended));
         for id in peers {
             let running = self.peers.values().filter(|peer| peer.exchange.is_some()).count();
             let interval_ms = self.interval_ms(id, turn);

@@ -418,3 +418,23 @@ fn an_exchange_repeats_a_step_that_an_overloaded_peer_has_refused() {
     assert_eq!(counters.exchanges, 2, "one with each peer");
     world.end();
 }
+
+#[test]
+fn each_peer_has_its_turn_if_more_exchanges_are_due_than_may_run() {
+    let world = World::with(11, 8, |config| config.repair_interval_ms = 20);
+    let options = TableOptions { replication: 8, ..options(ConflictPolicy::Latest) };
+    let (mut world, _) = world.and_table(options);
+    world.set_delay_us(200_000);
+    world.run_ms(6_000);
+    world.seen = Some(Vec::new());
+    world.run_ms(2_000);
+    let mut turns = [0; 7];
+    for (from, effect) in world.seen.take().expect("just set") {
+        if let (NodeId(1), Effect::ToPeer { to, message: PeerMessage::CompareRoots(_), .. }) =
+            (from, effect)
+        {
+            turns[to.0 as usize - 2] += 1;
+        }
+    }
+    assert!(turns.iter().all(|count| *count >= 3), "{turns:?}");
+}
