@@ -55,17 +55,15 @@ impl World {
         let floor = process.of_vnode(vnode).worker.reader.floor(vnode);
         let datacenter = self.schedule.datacenters.as_ref().map(|it| it.of(node));
         let next_table = history.next_table_at_power_failure;
-        let newer = (0..self.tables.len() as u32)
-            .filter(|table| next_table.is_some() && self.tables.get(*table) >= next_table);
-        let newer = Vec::from_iter(newer);
         for held in self.replica_sets_of(cluster, node, |it| it == vnode) {
             // The refill is separate for each N, so tables with another N may not count yet.
             let Some(own) = held.own else { continue };
+            let is_newer = next_table.is_some() && self.tables.get(held.table_key.0) >= next_table;
             let lost_data_us = match (held.policy, lost_synced_us) {
                 // After a power failure, such a replica only lags, as after any restart.
                 (ConflictPolicy::Register, None) => continue,
                 // It has lost nothing of a table that it did not know then.
-                (_, None) if newer.contains(&held.table_key.0) => continue,
+                (_, None) if is_newer => continue,
                 (ConflictPolicy::Register, Some(lost_synced_us)) => {
                     self.check_followers(cluster, at, held.table_key);
                     lost_synced_us
