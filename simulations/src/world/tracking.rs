@@ -23,7 +23,7 @@ use quoit_storage::version::Dot;
 
 pub(super) use self::rounds::{is_majority, stored_key};
 use super::tasks::Role;
-use super::{World, tables};
+use super::{World, recovery, tables};
 
 use crate::features::Feature;
 use crate::invariants::stamps::KeptEarlier;
@@ -36,6 +36,8 @@ use crate::workloads::items;
 pub(super) struct TrackingUsers {
     /// The feeds that have ever had their first epoch.
     feeds: BTreeMap<(TableId, FeedId), ObservedFeed>,
+    /// The feeds that were only in versions of the record which a recovery has lost.
+    lost_feeds: BTreeSet<(TableId, FeedId)>,
     /// The tables that are tracked, each with the epoch since which it is.
     tracked_since: BTreeMap<TableId, Epoch>,
     kept_earlier: KeptEarlier,
@@ -101,6 +103,13 @@ impl World {
     pub(super) fn note_tracking(&mut self, now_us: u64) {
         let (Some(record), users) = (self.record.as_deref(), &mut self.tracking) else { return };
         users.tracked_since.retain(|id, _| record.table_by_id(*id).is_some_and(Table::is_tracked));
+        if recovery::count(record) > 0 {
+            let is_gone = |&(table, feed): &_, _: &mut _| {
+                let table = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
+                table.is_none_or(|it| it.feed_by_id(feed).is_none())
+            };
+            users.lost_feeds.extend(users.feeds.extract_if(.., is_gone).map(|(id, _)| id));
+        }
         let schema = record.table(items::TABLE).and_then(|it| it.schema.as_ref());
         users.rules_ended.extend(schema.and_then(|it| it.doubts_expiries_after()));
         for table in record.visible_tables() {

@@ -49,3 +49,9 @@ fn the_cut_time_of_an_expiry_is_not_taken_for_that_of_its_write() {
 fn a_power_failure_costs_nothing_of_a_table_that_the_node_did_not_know() {
     holds(179_906_062_707_736, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_feed_that_only_a_lost_datacenter_knew_is_not_read() {
+    holds(179_906_062_711_460, Profile::Wide);
+}

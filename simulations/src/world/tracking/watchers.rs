@@ -44,7 +44,9 @@ impl World {
             WatchError::NoFeed { .. } | WatchError::NotActive { .. } | WatchError::FeedEnded => {
                 true
             }
-            WatchError::CursorExpired => self.ledger.has_loss,
+            WatchError::CursorExpired => {
+                self.ledger.has_loss || self.tracking.lost_feeds.iter().any(|it| it.0 == table)
+            }
             _ => error.is_transient(),
         };
         let holds = is_possible || !self.is_judged_table(table);
@@ -98,7 +100,8 @@ impl World {
             feed: read.feed,
             lane: read.lane().expect("the library names a lane"),
         };
-        if !self.is_judged_table(lane.table) {
+        let is_lost = self.tracking.lost_feeds.contains(&(lane.table, lane.feed));
+        if is_lost || !self.is_judged_table(lane.table) {
             return;
         }
         let record = self.record.as_ref().expect("the cluster has a record");
