@@ -42,7 +42,7 @@ use crate::turn::Turn;
 use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAnswer, OwnMessage};
 
-/// Maximum number of sweeps that one node runs at a time. The others wait.
+/// Maximum number of sweeps that one node runs at a time, apart from those that are stuck. The others wait.
 const WALKS_MAX: usize = 16;
 /// Least number of virtual nodes that get a walk of their own.
 const PART_VNODES_MIN: usize = 64;
@@ -108,9 +108,9 @@ impl Sweeps {
                 self.walks.insert((table.id, sweep), walks);
             }
         }
-        for (table, sweep, lanes) in
-            waiting.into_iter().take(WALKS_MAX.saturating_sub(self.walks.len()))
-        {
+        let is_stuck = |walks: &[Walk]| walks.iter().any(|walk| walk.long_wait(now).is_some());
+        let busy = self.walks.values().filter(|walks| !is_stuck(walks)).count();
+        for (table, sweep, lanes) in waiting.into_iter().take(WALKS_MAX.saturating_sub(busy)) {
             let parts = parts_of(turn.cluster.shard(), sweep, lanes, record);
             let walks = parts.map(|part| Walk::new(sweep, part, record.epoch, now));
             self.walks.insert((table, sweep), walks.collect());

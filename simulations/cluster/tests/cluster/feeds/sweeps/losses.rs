@@ -6,8 +6,8 @@ use quoit_ring::tracking::{Lane, Phase, Tracking, TrackingChange};
 use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
 
 use super::{
-    Tracked, check_indexes, feed, finish_sweeps, index, phases, problems, progress, registers,
-    sweeper, track, untracked, without_repair, write_documents,
+    Tracked, check_indexes, document, feed, finish_sweeps, index, phases, problems, progress,
+    registers, request_change, sweeper, track, untracked, without_repair, write_documents,
 };
 use crate::closings::{begin, finish, often, recover_without};
 use crate::removals::{accept_losses, single};
@@ -184,6 +184,22 @@ fn an_operator_discards_the_events_if_a_lost_key_stops_the_end_of_a_feed() {
 fn first_document(it: &Tracked, count: usize) -> &'static str {
     let token = |name: &&str| it.world.record(node(1)).token(name.as_bytes());
     (0..count).map(named).min_by_key(token).expect("there are documents")
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn sweeps_that_wait_for_lost_keys_let_further_ones_begin() {
+    let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+    let mut it = untracked(World::with(8, 1, without_repair), lonely.clone());
+    for name in (0..17).map(|number| format!("t{number}")) {
+        let table = it.world.table(&name, lonely.clone());
+        it.world.put(node(1), table, document("k", "v")).expect("the node runs");
+        it.world.damage(node(1), table, "k");
+        request_change(&mut it.world, node(1), &name, vec![index("a")]);
+    }
+    it.world.run_ms(8_000);
+    let problems = problems(&mut it);
+    assert_eq!(problems.matches("waits for").count(), 17, "16 run at a time: {problems}");
 }
 
 #[test]
