@@ -562,6 +562,17 @@ mod tests {
     }
 
     #[test]
+    fn the_damaged_keys_of_one_table_leave_room_for_those_of_others() {
+        let key = |table, token| {
+            StoredKey::new(quoit_ring::Token(token), quoit_ring::TableId(table), b"k", b"").unwrap()
+        };
+        let mut damaged = DamagedKeys::default();
+        damaged.add(Vec::from_iter((0..5_000).map(|token| key(1, token))), Instant::default());
+        damaged.add(vec![key(1, 5_000), key(2, 0)], Instant::default());
+        assert_eq!((damaged.keys.len(), damaged.keys.contains_key(&key(2, 0))), (4_097, true));
+    }
+
+    #[test]
     fn the_position_of_an_earlier_release_is_kept() {
         let state = ScrubState { from: vec![7], began_ms: 8, ended_ms: 9 };
         let (short, long) = (([7], 8, 9, [1, 2]), ([7], 8, 9, [1, 2], [3]));

@@ -15,6 +15,8 @@ use crate::turn::Turn;
 
 /// Maximum number of damaged keys that are remembered. The others are found again.
 const DAMAGED_MAX: usize = 4_096;
+/// So many keys of a table are remembered beyond that, because keys that nobody can rebuild may have taken all the room.
+const OF_TABLE_MIN: usize = 64;
 /// How often a damaged key is checked, in milliseconds.
 const CHECK_MS: u64 = 1_000;
 
@@ -32,8 +34,13 @@ pub(crate) struct DamagedKeys {
 
 impl DamagedKeys {
     pub(crate) fn add(&mut self, keys: Vec<StoredKey>, now: Instant) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        self.keys.keys().for_each(|key| *counts.entry(key.table()).or_default() += 1);
         for key in keys {
-            if self.keys.len() < DAMAGED_MAX && !self.keys.contains_key(&key) {
+            let count = counts.entry(key.table()).or_default();
+            let has_room = self.keys.len() < DAMAGED_MAX || *count < OF_TABLE_MIN;
+            if has_room && !self.keys.contains_key(&key) {
+                *count += 1;
                 self.found += 1;
                 self.keys.insert(key, now);
                 // The answer to a check names no key, so only one check may run.
