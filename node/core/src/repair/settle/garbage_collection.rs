@@ -3,7 +3,7 @@
 //! One virtual node is collected at a time, a few keys per step. A virtual node is collected after its floor was
 //! raised, and again later if something was left: because the disk was full, or because damage hid keys.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, Placement, VnodeIndex};
@@ -36,8 +36,8 @@ pub(super) struct GarbageCollection {
     pub(super) is_under_way: bool,
     /// Whether all virtual nodes of this replica were queued once since the node started.
     pub(super) has_begun: bool,
-    /// Virtual nodes in which something was left.
-    to_retry: BTreeSet<VnodeIndex>,
+    /// Virtual nodes in which something was left, in the order of their turns.
+    to_retry: VecDeque<VnodeIndex>,
     /// When the virtual nodes in `to_retry` are queued again.
     retry_at: Option<Instant>,
 }
@@ -51,7 +51,7 @@ impl GarbageCollection {
             not_before: now,
             is_under_way: false,
             has_begun: false,
-            to_retry: BTreeSet::new(),
+            to_retry: VecDeque::new(),
             retry_at: None,
         }
     }
@@ -59,17 +59,16 @@ impl GarbageCollection {
     /// Something was left in the virtual node that is being collected: it is collected again later.
     fn retry_later(&mut self, now: Instant) {
         let Some((vnode, _)) = &self.at else { return };
-        self.to_retry.insert(*vnode);
+        if !self.to_retry.contains(vnode) {
+            self.to_retry.push_back(*vnode);
+        }
         self.retry_at.get_or_insert_with(|| now.plus_ms(RETRY_MS));
     }
 
     /// Queues virtual nodes in which something was left, once their pause is over.
     fn requeue(&mut self, now: Instant) {
         if self.retry_at.is_some_and(|retry_at| retry_at <= now) {
-            let some: Vec<VnodeIndex> =
-                self.to_retry.iter().take(RETRY_VNODES_MAX).copied().collect();
-            self.to_retry.retain(|vnode| !some.contains(vnode));
-            self.queue.extend(some);
+            self.queue.extend(self.to_retry.drain(..self.to_retry.len().min(RETRY_VNODES_MAX)));
             self.retry_at = (!self.to_retry.is_empty()).then(|| now.plus_ms(RETRY_MS));
         }
     }
@@ -189,5 +188,28 @@ impl Settling {
             self.collect(turn);
         }
         self.wake = Some(self.wake.unwrap_or(now).min(now.plus_ms(pause.max(1))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lasting_damage_does_not_keep_other_virtual_nodes_from_their_retry() {
+        let mut now = Instant::default();
+        let mut collection = GarbageCollection::new(now);
+        collection.queue.extend((0..40).map(VnodeIndex));
+        let mut retried = Vec::new();
+        for _ in 0..3 {
+            while let Some(vnode) = collection.queue.pop_front() {
+                collection.at = Some((vnode, Bytes::new()));
+                collection.retry_later(now);
+            }
+            now = now.plus_ms(RETRY_MS);
+            collection.requeue(now);
+            retried.extend(collection.queue.iter().map(|vnode| vnode.0));
+        }
+        assert_eq!(retried, Vec::from_iter((0..40).chain(0..8)));
     }
 }
