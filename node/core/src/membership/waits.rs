@@ -243,7 +243,10 @@ mod tests {
         for (result, wait) in [
             (Ok(JobResult { is_gathered: false, ..WHOLE }), Wait::Keys(peer)),
             (Ok(JobResult { catches_up_to: Some(HybridTime(9)), ..WHOLE }), Wait::Floor(peer)),
-            (Err(Refusal::Overloaded.into()), Wait::Transfers(peer, "Overloaded".to_owned())),
+            (
+                Err(Refusal::Storage("full".to_owned()).into()),
+                Wait::Transfers(peer, "full".to_owned()),
+            ),
         ] {
             let mut setbacks = Setbacks::default();
             setbacks.on_ended(&ended(result.clone()), Instant(0));

@@ -65,6 +65,21 @@ fn regular_exchanges_between_datacenters_can_be_switched_off() {
     assert!(!near.is_empty() && far.is_empty(), "{far:?}");
 }
 
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_refill_turns_to_another_datacenter_if_the_disk_of_a_neighbour_hangs() {
+    let mut world = world(5, |config| config.repair_interval_ms = 2_000);
+    world.run_ms(3_000);
+    world.machine_mut(node(2)).layout.sync_us = 600_000_000;
+    world.run_ms(10_000);
+    world.wipe(node(1));
+    world.start(node(1));
+    world.run_until("it knows its loss", |world| world.core(node(1)).recovering().1 > 0);
+    world.run_ms(5_000);
+    let [_, far] = exchanges(&mut world, 60_000);
+    assert!(far.iter().any(|(from, _)| *from == node(1)), "{far:?}");
+}
+
 /// Number of long values that the test of the rate limit writes.
 const KEYS: usize = 80;
 

@@ -294,10 +294,10 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
-        let refusal = refusal_of(&message);
-        let is_other_record = refusal == Some(&Refusal::WrongConfiguration);
-        if is_other_record || refusal == Some(&Refusal::Overloaded) {
-            return self.on_temporary_refusal(requester, is_other_record, context, turn);
+        if let Some(refusal @ (Refusal::WrongConfiguration | Refusal::Overloaded)) =
+            refusal_of(&message)
+        {
+            return self.on_temporary_refusal(requester, refusal.clone(), context, turn);
         }
         self.follow_record(context, turn)?;
         self.jobs.values_mut().for_each(|(_, pending)| pending.on_progress(turn.instant()));
@@ -326,7 +326,12 @@ impl Exchange {
                 let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
                 if self.has_layout && has_later_table(record, &differences.rows) {
                     // This replica would skip the rows of such a table, and report that it has everything.
-                    return self.on_temporary_refusal(requester, true, context, turn);
+                    return self.on_temporary_refusal(
+                        requester,
+                        Refusal::WrongConfiguration,
+                        context,
+                        turn,
+                    );
                 }
                 context.charge(differences.rows.iter().map(bytes_of_row).sum(), turn);
                 self.continue_job(vnode, context, turn, |job, job_context| {

@@ -201,6 +201,7 @@ impl From<Refusal> for Failure {
         match refusal {
             Refusal::WrongConfiguration => Self::OtherRecord,
             Refusal::Recovering => Self::Refilling,
+            Refusal::Overloaded => Self::Refused("it is overloaded, or its disk hangs".to_owned()),
             Refusal::Storage(reason) => Self::Refused(reason),
             other => Self::Refused(format!("{other:?}")),
         }

@@ -17,16 +17,18 @@ pub(super) struct PendingRequest {
     /// The message that was sent last, in case that the peer refuses it for the moment.
     pub(super) sent: Option<PeerMessage>,
     pub(super) sent_at: Instant,
-    /// Since when the peer has refused because the two follow different records.
-    other_record_since: Option<Instant>,
-    /// Whether the peer has refused the message at least once.
-    pub(super) was_refused: bool,
+    /// When the peer refused the message for the first time.
+    refused_since: Option<Instant>,
 }
 
 impl PendingRequest {
     /// Whether the request has had no answer by its deadline.
     pub(super) fn is_late(&self, now: Instant) -> bool {
         self.deadline.is_some_and(|deadline| deadline <= now)
+    }
+
+    pub(super) fn was_refused(&self) -> bool {
+        self.refused_since.is_some()
     }
 
     /// When the deadline ends, or the held message may be sent.
@@ -66,19 +68,14 @@ impl PendingRequest {
     }
 
     /// The peer has refused the message for the moment: it is held for `pause_ms`, and then sent again. Returns `false`
-    /// and changes nothing if the two replicas have followed different records for longer than [`STEP_MS`].
-    pub(super) fn on_temporary_refusal(
-        &mut self,
-        is_other_record: bool,
-        pause_ms: u64,
-        now: Instant,
-    ) -> bool {
-        let other_record_since = is_other_record.then(|| self.other_record_since.unwrap_or(now));
-        if other_record_since.is_some_and(|since| now.ms_since(since) > STEP_MS) {
+    /// and changes nothing if the peer has refused it for longer than [`STEP_MS`]. Its disk may hang, and others wait for the place.
+    pub(super) fn on_temporary_refusal(&mut self, pause_ms: u64, now: Instant) -> bool {
+        let since = self.refused_since.unwrap_or(now);
+        if now.ms_since(since) > STEP_MS {
             return false;
         }
         let held = self.sent.take().map(|message| (message, now.plus_ms(pause_ms)));
-        *self = Self { held, other_record_since, was_refused: true, ..Self::default() };
+        *self = Self { held, refused_since: Some(since), ..Self::default() };
         true
     }
 }

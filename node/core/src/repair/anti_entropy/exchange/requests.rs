@@ -108,16 +108,17 @@ impl Exchange {
         }
     }
 
-    /// The peer has refused a message for the moment: it is sent again after [`RESEND_MS`]. The exchange fails if the
-    /// two replicas follow different versions of the record for longer than [`STEP_MS`]. With a layout, only the job
-    /// ends whose virtual node has different configuration numbers at the two.
+    /// The peer has refused a message for the moment: it is sent again after [`RESEND_MS`]. The exchange fails if that
+    /// goes on for longer than [`STEP_MS`]. With a layout, only the job ends whose virtual node has different configuration
+    /// numbers at the two.
     pub(super) fn on_temporary_refusal(
         &mut self,
         requester: Requester,
-        is_other_record: bool,
+        refusal: Refusal,
         context: &mut ExchangeContext<'_>,
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
+        let is_other_record = refusal == Refusal::WrongConfiguration;
         let may_decline = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let Some(pending) = self.pending_of(requester) else {
             return self.begin_work(context, turn);
@@ -130,15 +131,15 @@ impl Exchange {
             self.stand_back(vnode, turn);
             return self.begin_work(context, turn);
         }
-        if pending.on_temporary_refusal(is_other_record, RESEND_MS, turn.instant()) {
+        if pending.on_temporary_refusal(RESEND_MS, turn.instant()) {
             return Ok(());
         }
         match requester {
-            Requester::Job(vnode) if self.has_layout => {
+            Requester::Job(vnode) if self.has_layout && is_other_record => {
                 self.end_job(vnode, context);
                 self.begin_work(context, turn)
             }
-            Requester::Job(_) | Requester::Roots => Err(Failure::OtherRecord),
+            Requester::Job(_) | Requester::Roots => Err(refusal.into()),
         }
     }
 }

@@ -10,6 +10,7 @@
 
 use quoit_ring::{NodeId, Placement, VnodeIndex};
 
+use super::super::pending_request::PendingRequest;
 use super::Exchange;
 use crate::messages::peer::{PeerMessage, Push, Reconcile};
 use crate::repair::anti_entropy::job::{FIRST_ITEMS, bytes_of_row};
@@ -69,16 +70,16 @@ impl AntiEntropy {
 
 impl Exchange {
     /// The virtual nodes of the running jobs; other exchanges wait for them. Jobs whose request was refused are left out, because a peer
-    /// whose disk hangs refuses without end.
+    /// whose disk hangs refuses everything.
     pub(in super::super) fn claims(&self) -> impl Iterator<Item = VnodeIndex> {
-        self.jobs.iter().filter(|(_, (_, pending))| !pending.was_refused).map(|(vnode, _)| *vnode)
+        self.jobs.iter().filter(|(_, (_, pending))| !pending.was_refused()).map(|(vnode, _)| *vnode)
     }
 
     /// Whether the exchange has not finished a virtual node yet, and is neither paused nor refused by its peer.
     fn will_fetch(&self, vnode: VnodeIndex, placement: Placement, now: Instant) -> bool {
         let mut chunks = self.chunks.iter().chain(&self.comparing);
         self.stands_back_until <= now
-            && !self.pending().any(|pending| pending.was_refused)
+            && !self.pending().any(PendingRequest::was_refused)
             && self.placements.front() == Some(&placement)
             && (self.jobs.contains_key(&vnode)
                 || self.waiting.iter().any(|(waiting, ..)| *waiting == vnode)

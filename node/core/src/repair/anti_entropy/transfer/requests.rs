@@ -51,22 +51,21 @@ impl Transfers {
     }
 
     /// The peer has refused a message. If that is temporary, the message is sent again after [`RESEND_MS`]. The transfer
-    /// fails if the two replicas follow different configurations for longer than [`STEP_MS`].
+    /// fails if that goes on for longer than [`STEP_MS`].
     pub(super) fn on_refused(
         &mut self,
         id: TransferId,
         refusal: Refusal,
         now: Instant,
     ) -> Result<(), Failure> {
-        let is_other_record = refusal == Refusal::WrongConfiguration;
-        if !is_other_record && refusal != Refusal::Overloaded {
+        if !matches!(refusal, Refusal::WrongConfiguration | Refusal::Overloaded) {
             return Err(refusal.into());
         }
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         transfer.request = None;
-        match transfer.pending.on_temporary_refusal(is_other_record, RESEND_MS, now) {
+        match transfer.pending.on_temporary_refusal(RESEND_MS, now) {
             true => Ok(()),
-            false => Err(Failure::OtherRecord),
+            false => Err(refusal.into()),
         }
     }
 

@@ -117,6 +117,20 @@ fn a_message_is_sent_again_after_a_temporary_refusal() {
     assert!(bench.state.transfers.take_ended()[0].result.is_err());
 }
 
+#[test]
+fn a_transfer_ends_if_its_peer_does_not_stop_refusing() {
+    for refusal in [Refusal::WrongConfiguration, Refusal::Overloaded] {
+        let (mut bench, request) = comparing(Purpose::GiveUp);
+        answer(&mut bench, request, Err(refusal.clone()));
+        bench.at_ms += STEP_MS + 1;
+        bench.call(|state, turn| state.transfers.on_deadline(turn, &mut state.pacing));
+        let request = bench.sent()[0].1;
+        answer(&mut bench, request, Err(refusal.clone()));
+        let ended = bench.state.transfers.take_ended();
+        assert_eq!(Vec::from_iter(ended.into_iter().map(|it| it.result)), [Err(refusal.into())]);
+    }
+}
+
 /// The peer answers the part of a set that it was sent last.
 fn answer_part(bench: &mut Bench, merged: Result<(), Refusal>) {
     let sent = bench.sent();
