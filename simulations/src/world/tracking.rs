@@ -104,11 +104,12 @@ impl World {
         let (Some(record), users) = (self.record.as_deref(), &mut self.tracking) else { return };
         users.tracked_since.retain(|id, _| record.table_by_id(*id).is_some_and(Table::is_tracked));
         if recovery::count(record) > 0 {
-            let is_gone = |&(table, feed): &_, _: &mut _| {
-                let table = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
-                table.is_none_or(|it| it.feed_by_id(feed).is_none())
+            let is_lost = |&(table, feed): &_| {
+                let tracking = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
+                tracking.is_none_or(|it| it.feed_by_id(feed).is_none())
             };
-            users.lost_feeds.extend(users.feeds.extract_if(.., is_gone).map(|(id, _)| id));
+            users.lost_feeds.extend(users.feeds.keys().copied().filter(is_lost));
+            users.feeds.retain(|id, _| !is_lost(id));
         }
         let schema = record.table(items::TABLE).and_then(|it| it.schema.as_ref());
         users.rules_ended.extend(schema.and_then(|it| it.doubts_expiries_after()));
