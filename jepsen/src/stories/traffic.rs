@@ -23,6 +23,8 @@ pub(super) async fn play(program: &Program, directory: &Path) -> Result<(), Clus
     cluster.operate(&["tables", "create", TABLE], COMMAND_TIMEOUT).await?;
     let client = cluster.client().await?;
     let table = table(&client, TABLE).await?.with_write_level(Level::All);
+    // Otherwise the first exchanges between the datacenters would meet the writes on their way, and copy them too.
+    step("the replicas are compared", cluster.repair()).await?;
     step("each write crosses to the other datacenter once", async {
         let before = sent_bytes(&cluster).await?;
         for number in 0..WRITES {
