@@ -15,7 +15,9 @@ use crate::stories::archive::Archive;
 pub(super) const JUDGED_FROM: Duration = Duration::from_secs(140 * 60);
 /// The story is divided into this many parts. Each has at least two restarts and a garbage collection.
 const PARTS: usize = 6;
-/// By how much the last part may exceed an earlier one, beside the noise of its measure. Steady growth from zero would give 22 % from one
+/// The part with which the last one is compared, counted from 0.
+const LEVEL_FROM: usize = 3;
+/// By how much the last part may exceed that one, beside the noise of its measure. Steady growth from zero would give 22 % from one
 /// part to the next.
 const GROWTH_MAX: f64 = 0.1;
 const MIB: f64 = (1 << 20) as f64;
@@ -25,21 +27,19 @@ struct Measure {
     name: &'static str,
     /// By how much it may differ without a meaning.
     noise: u8,
-    /// The part with which the last one is compared, counted from 0.
-    level_from: usize,
 }
 
-const MEMORY: Measure = Measure { name: "memory, MiB", noise: 0, level_from: 3 };
+const MEMORY: Measure = Measure { name: "memory, MiB", noise: 0 };
 /// All descriptors but the first one of each table file.
-const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 2, level_from: 3 };
+const DESCRIPTORS: Measure = Measure { name: "descriptors", noise: 2 };
 /// Each merge and each large value changes their number.
-const TABLE_FILES: Measure = Measure { name: "open table files", noise: 15, level_from: 3 };
-const DISK: Measure = Measure { name: "disk, MiB", noise: 0, level_from: 3 };
-/// The backups show the disks of the last quarter of an hour.
-const BACKUPS: Measure = Measure { name: "backups, MiB", noise: 0, level_from: 4 };
-const LAG: Measure = Measure { name: "lag, s", noise: 1, level_from: 3 };
+const TABLE_FILES: Measure = Measure { name: "open table files", noise: 15 };
+const DISK: Measure = Measure { name: "disk, MiB", noise: 0 };
+/// A backup shares between none and half of its files with the one before it.
+const BACKUPS: Measure = Measure { name: "backups, MiB", noise: 100 };
+const LAG: Measure = Measure { name: "lag, s", noise: 1 };
 /// A garbage collection takes 25,000 at once, and a part has one or two of them.
-const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 5, level_from: 3 };
+const TOMBSTONES: Measure = Measure { name: "tombstones, 1000", noise: 5 };
 
 /// The readings so far, by measure and by the name of a node or of the archive. Each has its time.
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl Levels {
         let mut rising = Vec::new();
         for ((measure, subject), readings) in &self.series {
             let means = self.means(readings);
-            let (before, last) = (means[measure.level_from], means[PARTS - 1]);
+            let (before, last) = (means[LEVEL_FROM], means[PARTS - 1]);
             let is_level = last <= before * (1.0 + GROWTH_MAX) + f64::from(measure.noise);
             if !is_level {
                 rising.push(format!("{subject}: {} from {before:.1} to {last:.1}", measure.name));
