@@ -42,7 +42,7 @@ use crate::turn::Turn;
 use crate::turn::expiry::corrected_time;
 use crate::turn::own_requests::{OwnAnswer, OwnMessage};
 
-/// Maximum number of sweeps that one node runs at a time, apart from those that are stuck. The others wait.
+/// Maximum number of sweeps that one node runs at a time. A sweep with a [`Walk::long_wait`] does not count: it may never end.
 const WALKS_MAX: usize = 16;
 /// Least number of virtual nodes that get a walk of their own.
 const PART_VNODES_MIN: usize = 64;

@@ -271,7 +271,7 @@ impl AntiEntropy {
         self.follow_members(turn);
         self.follow_refill(is_refilling, turn);
         let now = turn.instant();
-        // Who has waited longest gets a free place, or a virtual node that another exchange has released.
+        // The peer whose last exchange is oldest comes first. In the order of ids, the first peers could keep the others waiting for ever.
         let mut peers: Vec<NodeId> = self.peers.keys().copied().collect();
         peers.sort_by_key(|id| self.peers[id].last.as_ref().map(|last| last.ended));
         for id in peers {

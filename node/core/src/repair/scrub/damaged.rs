@@ -15,7 +15,8 @@ use crate::turn::Turn;
 
 /// Maximum number of damaged keys that are remembered. The others are found again.
 const DAMAGED_MAX: usize = 4_096;
-/// So many keys of a table are remembered beyond that, because keys that nobody can rebuild may have taken all the room.
+/// Number of damaged keys that each table may have in the list even if it is full. Otherwise keys that nobody can rebuild could
+/// keep those of other tables out.
 const OF_TABLE_MIN: usize = 64;
 /// How often a damaged key is checked, in milliseconds.
 const CHECK_MS: u64 = 1_000;
