@@ -8,7 +8,7 @@ use quoit_protocol::AcceptLoss;
 use quoit_protocol::members::{
     AskMembers, Members, MembersChange, latest_record, recovered_record,
 };
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, Epoch, NodeId};
 use quoit_simulated_cluster::{At, SimulatedCluster, index_of, node_id};
 
 use super::World;
@@ -190,6 +190,12 @@ pub(super) fn accept_losses(cluster: &mut SimulatedCluster) {
 /// Number of recoveries that a record contains.
 pub(super) fn count(record: &ClusterRecord) -> usize {
     record.layout.as_ref().map_or(0, |layout| layout.recovered.len())
+}
+
+/// Whether a recovery has passed over a version. The upper half of an epoch's bits counts the recoveries.
+pub(super) fn has_lost(record: &ClusterRecord, version: Epoch) -> bool {
+    let mut continued = record.layout.iter().flat_map(|layout| &layout.recovered);
+    continued.any(|last| *last < version && last.0 >> 32 == version.0 >> 32)
 }
 
 /// The record that `quoit recover` makes from the answers of all members that are left.

@@ -36,7 +36,7 @@ use crate::workloads::items;
 pub(super) struct TrackingUsers {
     /// The feeds that have ever had their first epoch.
     feeds: BTreeMap<(TableId, FeedId), ObservedFeed>,
-    /// The feeds that were only in versions of the record which a recovery has lost.
+    /// The feeds that were turned on in versions of the record which a recovery has lost.
     lost_feeds: BTreeSet<(TableId, FeedId)>,
     /// The tables that are tracked, each with the epoch since which it is.
     tracked_since: BTreeMap<TableId, Epoch>,
@@ -103,14 +103,13 @@ impl World {
     pub(super) fn note_tracking(&mut self, now_us: u64) {
         let (Some(record), users) = (self.record.as_deref(), &mut self.tracking) else { return };
         users.tracked_since.retain(|id, _| record.table_by_id(*id).is_some_and(Table::is_tracked));
-        if recovery::count(record) > 0 {
-            let is_lost = |&(table, feed): &_| {
-                let tracking = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
-                tracking.is_none_or(|it| it.feed_by_id(feed).is_none())
-            };
-            users.lost_feeds.extend(users.feeds.keys().copied().filter(is_lost));
-            users.feeds.retain(|id, _| !is_lost(id));
-        }
+        let is_lost = |&(table, feed): &(_, FeedId)| {
+            let tracking = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
+            recovery::has_lost(record, Epoch(feed.0))
+                && tracking.is_none_or(|it| it.feed_by_id(feed).is_none())
+        };
+        users.lost_feeds.extend(users.feeds.keys().copied().filter(is_lost));
+        users.feeds.retain(|id, _| !is_lost(id));
         let schema = record.table(items::TABLE).and_then(|it| it.schema.as_ref());
         users.rules_ended.extend(schema.and_then(|it| it.doubts_expiries_after()));
         for table in record.visible_tables() {
