@@ -35,6 +35,9 @@ pub(crate) struct DamagedKeys {
 
 impl DamagedKeys {
     pub(crate) fn add(&mut self, keys: Vec<StoredKey>, now: Instant) {
+        if keys.is_empty() {
+            return;
+        }
         let mut counts = BTreeMap::<_, usize>::new();
         self.keys.keys().for_each(|key| *counts.entry(key.table()).or_default() += 1);
         for key in keys {
