@@ -55,3 +55,9 @@ fn a_power_failure_costs_nothing_of_a_table_that_the_node_did_not_know() {
 fn a_feed_that_only_a_lost_datacenter_knew_is_not_read() {
     holds(179_906_062_711_460, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn two_coordinators_of_large_items_on_a_slow_link_come_to_an_end() {
+    holds(179_909_285_802_027, Profile::Wide);
+}

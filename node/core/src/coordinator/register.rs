@@ -89,8 +89,8 @@ const ATTEMPTS_MAX: u8 = 64;
 const PAUSE_MS_FIRST: u64 = 1;
 /// Longest pause before an attempt.
 const PAUSE_MS_MAX: u64 = 64;
-/// Takes the place of [`PAUSE_MS_MAX`] for attempts that need replicas of other datacenters.
-const FAR_PAUSE_MS_MAX: u64 = 4_000;
+/// Takes the place of [`PAUSE_MS_MAX`] for attempts that take long.
+const SLOW_PAUSE_MS_MAX: u64 = 4_000;
 
 /// A list with an item for each request of a round. Most rounds have one request, which needs no allocation.
 pub(crate) type PerRequest<T> = SmallVec<[T; 1]>;

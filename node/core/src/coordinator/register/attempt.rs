@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
 use super::{
-    ATTEMPTS_MAX, FAR_PAUSE_MS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, RegisterTask,
-    Step, WaitingRequest,
+    ATTEMPTS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, RegisterTask,
+    SLOW_PAUSE_MS_MAX, Step, WaitingRequest,
 };
 use crate::admission;
 use crate::coordinator::abridged::AbridgedAnswers;
@@ -233,15 +233,20 @@ impl RegisterOperation {
 
     /// Longest pause before the next attempt.
     ///
-    /// One of several competing coordinators can finish only if the others pause for longer than its attempt takes. If the
-    /// attempt needs other datacenters, that depends on their distance. So the pauses grow with the time after which this
-    /// attempt was refused. That is half the time of a whole attempt if the first of the two steps was refused.
+    /// One of several competing coordinators can finish only if the others pause for longer than its attempt takes. That
+    /// depends on distances, disks and the size of the state. So the pauses grow with the time after which this attempt was
+    /// refused, which is half the time of a whole attempt if the first of the two steps was refused. Within a datacenter,
+    /// the first refusal does not count: it mostly comes from the reservation of a coordinator that has failed.
     fn longest_pause_ms(&self, turn: &Turn<'_>) -> u64 {
-        if !turn.cluster.needs_far_nodes(&self.tally) {
-            return self.pause_ms_max;
-        }
-        let taken_ms = turn.instant().ms_since(self.attempt_began).max(1);
-        self.pause_ms_max.saturating_mul(2 * taken_ms).min(FAR_PAUSE_MS_MAX)
+        let taken_ms = turn.instant().ms_since(self.attempt_began);
+        let rivals_ms = if turn.cluster.needs_far_nodes(&self.tally) {
+            self.pause_ms_max.saturating_mul(2 * taken_ms.max(1))
+        } else if self.attempt > 1 && self.older > HybridTime::ZERO {
+            4 * taken_ms
+        } else {
+            0
+        };
+        rivals_ms.clamp(self.pause_ms_max, SLOW_PAUSE_MS_MAX)
     }
 
     /// Ends the round because too few replicas have agreed.

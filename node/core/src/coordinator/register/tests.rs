@@ -465,9 +465,8 @@ fn a_slow_replica_is_not_awaited_for_long_after_another_one_has_refused() {
 }
 
 #[test]
-fn pauses_are_longer_than_attempts_that_need_another_datacenter() {
-    const ATTEMPT_MS: u64 = 200;
-    let longest_pause_ms = |is_separate| {
+fn pauses_are_longer_than_the_attempts_that_a_rival_interrupts() {
+    let pauses_ms = |is_separate, attempt_ms| {
         let mut record = record();
         record.layout.as_mut().expect("it has a layout").is_separate = is_separate;
         for member in record.members.iter_mut().filter(|member| member.id != OWN) {
@@ -478,7 +477,7 @@ fn pauses_are_longer_than_attempts_that_need_another_datacenter() {
         let request = RegisterRequest { deadline, ..key.request(0, add_one()) };
         key.begin_requests(vec![request]);
         let pauses = (0..10).map(|_| {
-            key.bench.at_ms += ATTEMPT_MS;
+            key.bench.at_ms += attempt_ms;
             let ballot = key.other_ballot();
             [B, C].into_iter().for_each(|node| key.replica(node).promised = Some(ballot));
             key.serve([B, C]);
@@ -487,11 +486,14 @@ fn pauses_are_longer_than_attempts_that_need_another_datacenter() {
             key.wait();
             key.bench.at_ms - began_ms
         });
-        pauses.max().expect("there were several")
+        pauses.collect::<Vec<_>>()
     };
-    assert!(longest_pause_ms(false) <= PAUSE_MS_MAX);
-    let far_ms = longest_pause_ms(true);
-    assert!((2 * ATTEMPT_MS..=FAR_PAUSE_MS_MAX).contains(&far_ms), "{far_ms}");
+    assert!(pauses_ms(false, 1).iter().all(|ms| *ms <= PAUSE_MS_MAX));
+    assert!(pauses_ms(false, 200)[0] <= PAUSE_MS_FIRST, "a change of coordinators is quick");
+    for is_separate in [false, true] {
+        let longest_ms = pauses_ms(is_separate, 200).into_iter().max().expect("there were several");
+        assert!((400..=SLOW_PAUSE_MS_MAX).contains(&longest_ms), "{longest_ms}");
+    }
 }
 
 #[test]
