@@ -247,6 +247,10 @@ mod tests {
                 Err(Refusal::Storage("full".to_owned()).into()),
                 Wait::Transfers(peer, "full".to_owned()),
             ),
+            (
+                Err(Refusal::Overloaded.into()),
+                Wait::Transfers(peer, "it is overloaded, or its disk hangs".to_owned()),
+            ),
         ] {
             let mut setbacks = Setbacks::default();
             setbacks.on_ended(&ended(result.clone()), Instant(0));
