@@ -61,3 +61,9 @@ fn a_feed_that_only_a_lost_datacenter_knew_is_not_read() {
 fn two_coordinators_of_large_items_on_a_slow_link_come_to_an_end() {
     holds(179_909_285_802_027, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_late_letter_of_a_shard_begins_no_step_after_a_cancelled_plan() {
+    holds(179_909_285_803_208, Profile::Wide);
+}

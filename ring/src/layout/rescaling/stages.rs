@@ -190,9 +190,15 @@ impl Draft {
     }
 
     /// Ends the joint configurations of all steps. That is always safe, and they begin again later.
+    ///
+    /// The steps that have not begun get new numbers too. A learner trusts its placement again while its step has to wait, so
+    /// an `Enter` that is still on its way must not fit afterwards.
     pub(in crate::layout) fn abandon_steps(&mut self) -> Result<(), Rejected> {
-        let joint = self.layout.rescaling().map(|it| it.joint.clone()).unwrap_or_default();
-        joint.into_iter().try_for_each(|vnode| self.end_step(vnode, false))
+        let Some(rescaling) = self.layout.rescalings.first_mut() else { return Ok(()) };
+        rescaling.joint.clear();
+        let has_step = |vnode: &VnodeIndex| self.layout.step_of(&self.record, *vnode).is_some();
+        let stepping = Vec::from_iter(self.record.vnodes.all().filter(has_step));
+        stepping.into_iter().try_for_each(|vnode| self.advance(vnode))
     }
 
     /// Ends each stage that has nothing left to wait for. Every change of the layout ends with this.

@@ -127,6 +127,17 @@ fn a_change_of_members_is_cancelled_before_a_change_of_n() {
 }
 
 #[test]
+fn a_step_that_was_prepared_before_a_cancelled_plan_does_not_begin() {
+    let record = stepping(4);
+    let enter = next_change(&record).expect("a learner enters");
+    let staged = after(&record, &Change::Stage(vec![join(6, 6)]));
+    let plan = plan_of(&staged, &[(0, replicas(&record, VnodeIndex(0))[0].0, 6)]);
+    let cancelled = after(&after(&staged, &plan), &Change::Cancel);
+    assert!(apply(&cancelled, &enter).is_err());
+    assert!(course(cancelled).pop().expect("some").rescaling().is_none());
+}
+
+#[test]
 fn impossible_changes_of_n_are_refused_with_their_cause() {
     let check = |record: &ClusterRecord, replicas: Replicas, cause: &str| {
         let refusal = apply(record, &Change::StageReplicas(TABLE, replicas)).expect_err(cause);
