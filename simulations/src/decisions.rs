@@ -38,6 +38,8 @@ pub(crate) struct Line {
     decided: Vec<(u64, State)>,
     /// The states above the last decided one, each with the replicas that have held it.
     open: BTreeMap<Dot, (State, BTreeSet<NodeId>)>,
+    /// The epoch of each ballot under which a state was sent to a replica.
+    proposed: BTreeMap<Dot, Epoch>,
     /// The epoch in which each value was first sent to a replica.
     born: BTreeMap<Value, Epoch>,
     /// The values that have taken effect, as far as decided states show them, by their checksums.
@@ -60,6 +62,7 @@ impl Decisions {
         if let Some(value) = Value::of_version(&state.version) {
             line.born.entry(value).or_insert(state.epoch);
         }
+        line.proposed.insert(ballot, state.epoch);
         line.open.insert(ballot, (state.clone(), BTreeSet::new()));
         true
     }
@@ -112,6 +115,11 @@ impl Line {
     /// The decided states, oldest first.
     pub(crate) fn states(&self) -> impl DoubleEndedIterator<Item = &State> {
         self.decided.iter().map(|(_, state)| state)
+    }
+
+    /// The epoch of the attempt that has made the write with this dot.
+    pub(crate) fn proposed_in(&self, dot: Dot) -> Option<Epoch> {
+        self.proposed.range(dot..).next().map(|(_, epoch)| *epoch)
     }
 
     /// The ballot of the last decided state.

@@ -67,3 +67,9 @@ fn two_coordinators_of_large_items_on_a_slow_link_come_to_an_end() {
 fn a_late_letter_of_a_shard_begins_no_step_after_a_cancelled_plan() {
     holds(179_909_285_803_208, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_restore_may_lack_a_write_that_a_paused_node_finishes_after_it() {
+    holds(179_909_285_805_236, Profile::Wide);
+}

@@ -3,7 +3,8 @@
 //!
 //! Invariant 69: a restored table has a prefix of each key's writes, with whole transactions and all that these have read. A write
 //! outside of transactions is in it exactly if its cut time is not after the point in time. That is the time of its dot. If the dot is
-//! far ahead of the clocks, it is the stored time, which must lie between the clocks and the dot.
+//! far ahead of the clocks, it is the stored time, which must lie between the clocks and the dot. A restore that begins between a
+//! write's first round and its answer may lack it: the restore may have ended before the write does.
 //!
 //! | keys | contents |
 //! |---|---|
@@ -23,6 +24,7 @@ use quoit_ring::TableId;
 use quoit_storage::version::{Actor, Dot};
 
 use super::{Outcome, Program};
+use crate::decisions::Line;
 use crate::plan::transactions::clock_error_ms;
 use crate::world::World;
 use crate::world::tracking::stored_key;
@@ -176,7 +178,9 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
         // A stored time that is not allowed must not excuse a wrong restore.
         let exact =
             stored.filter(|it| allowed.is_some_and(|(least, most)| (least..=most).contains(it)));
+        let late = link.look(move |world, _| after_restores(world, id, key, dot?)).await;
         let times = exact.map(|it| (it, it)).or(allowed);
+        let times = times.map(|(least, most)| (least, most.max(late.unwrap_or_default())));
         let books = &mut *books.borrow_mut();
         books.writes.entry(key).or_default().push(Write { value, expires, times });
         books.moments.extend(time.map(|it| it.min(link.wall())));
@@ -185,10 +189,21 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
 
 /// The cut time that the replicas have stored for a write; `None` if its first decided state has a later write or its expiry too.
 fn stored_cut(world: &World, table: TableId, key: &'static str, dot: Dot) -> Option<WallTime> {
-    let key = Key { partition: key.into(), sort: Default::default() };
-    let line = world.decisions.line(&stored_key(world.newest_record(), table, &key))?;
-    let mut extensions = line.states().filter_map(|state| state.version.extension.as_deref());
+    let states = line(world, table, key)?.states();
+    let mut extensions = states.filter_map(|state| state.version.extension.as_deref());
     extensions.find(|it| it.stamp.is_some_and(|stamp| stamp.dot == dot)).map(|it| it.cut)
+}
+
+/// The first time after those of the restores that have begun since the round that made a write.
+fn after_restores(world: &World, table: TableId, key: &'static str, dot: Dot) -> Option<WallTime> {
+    let made = line(world, table, key)?.proposed_in(dot)?;
+    let restores = world.newest_record().tables.iter().filter_map(|it| it.restore.as_ref());
+    restores.filter(|it| it.began > made).map(|it| WallTime(it.at.0 + 1)).max()
+}
+
+fn line<'a>(world: &'a World, table: TableId, key: &'static str) -> Option<&'a Line> {
+    let key = Key { partition: key.into(), sort: Default::default() };
+    world.decisions.line(&stored_key(world.newest_record(), table, &key))
 }
 
 /// Turns the history on, the feed on and off, and begins restores.

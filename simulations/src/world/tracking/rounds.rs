@@ -150,7 +150,8 @@ impl World {
     }
 
     fn follows_decided_states(&self) -> bool {
-        self.schedule.extras.tracking.is_some() || self.schedule.extras.transactions.is_some()
+        let extras = &self.schedule.extras;
+        extras.tracking.is_some() || extras.transactions.is_some() || extras.bank.is_some()
     }
 
     fn on_held(&mut self, cluster: &SimulatedCluster, node: usize, key: &StoredKey, ballot: Dot) {
