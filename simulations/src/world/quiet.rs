@@ -229,7 +229,14 @@ impl World {
         action: Action,
         when: &str,
     ) {
-        let succeeds = (0..ATTEMPTS).any(|_| self.attempt(cluster, client, key, action));
+        let succeeds = (0..ATTEMPTS).any(|_| {
+            let succeeds = self.attempt(cluster, client, key, action);
+            // The writes before this one can fill the short queue of a slow disk.
+            if self.last_error.as_ref().is_some_and(|it| it.to_string().contains("overloaded")) {
+                self.run_for(cluster, IDLE_US);
+            }
+            succeeds
+        });
         let error = &self.last_error;
         progress::check(&mut self.checks.progress, succeeds, || {
             format!("{action:?} of {key:?} by client {client} fails {when}: {error:?}")

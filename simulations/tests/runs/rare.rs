@@ -73,3 +73,9 @@ fn a_late_letter_of_a_shard_begins_no_step_after_a_cancelled_plan() {
 fn a_restore_may_lack_a_write_that_a_paused_node_finishes_after_it() {
     holds(179_909_285_805_236, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_quiet_period_waits_for_a_queue_that_it_has_filled() {
+    holds(179_909_285_809_466, Profile::Wide);
+}
