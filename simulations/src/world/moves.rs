@@ -60,9 +60,7 @@ impl World {
     fn wait_for_moves(&mut self, cluster: &mut SimulatedCluster) -> bool {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
-            // Members that replace a whole datacenter cannot know that nobody has written at a local level there.
-            let may_wait = self.has_exposed_tables() || self.has_lost_datacenter();
-            if may_wait && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
+            if self.may_wait_for_operator() && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
                 accept_losses(cluster);
             }
             if second >= ACCEPT_LOSS_S {
@@ -141,10 +139,21 @@ impl World {
 
     fn wait_for_deletions(&mut self, cluster: &mut SimulatedCluster) {
         let within_s = self.schedule.membership.leftover_ms / 1_000 + DELETED_S;
-        let left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
+        let mut left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
+        if left.is_some() && self.may_wait_for_operator() {
+            // An owner that has lost its data takes nothing from a former one.
+            accept_losses(cluster);
+            left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
+        }
         self.checks.moves.expect(left.is_none(), || {
             format!("a node keeps keys of a virtual node that it does not own: {left:?}")
         });
+    }
+
+    /// Whether a member may count again only once its loss is accepted. Members that replace a whole datacenter cannot know that
+    /// nobody has written at a local level there.
+    fn may_wait_for_operator(&self) -> bool {
+        self.has_exposed_tables() || self.has_lost_datacenter()
     }
 
     /// A node that holds keys of a virtual node without a seat there. Damaged disks are left out,

@@ -79,3 +79,9 @@ fn a_restore_may_lack_a_write_that_a_paused_node_finishes_after_it() {
 fn the_quiet_period_waits_for_a_queue_that_it_has_filled() {
     holds(179_909_285_809_466, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_copy_of_a_cancelled_move_stays_until_the_loss_of_the_only_owner_is_accepted() {
+    holds(179_909_285_818_311, Profile::Wide);
+}
