@@ -16,6 +16,7 @@ use quoit_session::{
 
 use crate::events::{Event, Task};
 use crate::layout::machine_at;
+use crate::trace::beginning;
 use crate::{At, ClientLayout, SimulatedCluster, Watcher, address_of, stream};
 
 /// Maximum number of operations that a client has in progress.
@@ -174,7 +175,9 @@ impl SimulatedCluster {
         // Reported last, because the watcher may submit the next operation to the same session.
         for (operation, outcome, service) in completed {
             self.trace.add(&[self.time_us, operation.0, u64::from(outcome.is_ok())]);
-            self.log(|| format!("client {client}: {} ends: {outcome:?}", operation.0));
+            self.log(|| {
+                beginning(format_args!("client {client}: {} ends: {outcome:?}", operation.0))
+            });
             watcher.on_completed(self, operation, outcome, service);
         }
     }
@@ -249,7 +252,13 @@ impl SimulatedCluster {
         let node = self.clients[client].links[&link].node;
         let frame = self.receive(&[connection.0], frame);
         let message = ClientRequest::read(&frame).expect("what a client sends can be read");
-        self.log(|| format!("client {client} -> n{} #{} {message:?}", node + 1, frame.request));
+        self.log(|| {
+            beginning(format_args!(
+                "client {client} -> n{} #{} {message:?}",
+                node + 1,
+                frame.request
+            ))
+        });
         let request = (connection, frame.request);
         watcher.on_request(self, node, request, &message);
         // Every other client knows the ports of the shards. The others are like those of earlier releases.
@@ -300,7 +309,7 @@ impl SimulatedCluster {
         let Some(&(client, link)) = self.connections.get(&connection) else { return };
         let frame = self.receive(&[client as u64], frame);
         let response = ClientResponse::read(&frame).expect("what a node answers can be read");
-        self.log(|| format!("client {client} <- #{} {response:?}", frame.request));
+        self.log(|| beginning(format_args!("client {client} <- #{} {response:?}", frame.request)));
         let request = frame.request;
         self.client(client, SessionEvent::Received { link, request, response }, watcher);
     }

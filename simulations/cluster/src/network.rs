@@ -17,6 +17,7 @@ use quoit_ring::ClusterRecord;
 
 use crate::echoes::Echoes;
 use crate::events::Event;
+use crate::trace::beginning;
 use crate::{At, NetworkLayout, SimulatedCluster, Watcher, address_of, node_id, stream};
 
 /// Idle timeout of a connection on which nothing arrives: minimum, and maximum random addition.
@@ -267,7 +268,9 @@ impl SimulatedCluster {
         let frame = self.receive(&[from as u64, to as u64], frame);
         let message = PeerMessage::read(&frame).expect("what a node sends can be read");
         let at = self.end_of(way, to).expect("a connection ends with its process");
-        self.log(|| format!("n{} -> {at} #{:x} {message:?}", from + 1, frame.request));
+        self.log(|| {
+            beginning(format_args!("n{} -> {at} #{:x} {message:?}", from + 1, frame.request))
+        });
         if self.network.layout.keeps_merges {
             self.network.echoes.on_delivered((from, to), frame.request, &message);
         }

@@ -4,6 +4,7 @@ use quoit_core::{Event as CoreEvent, Letter};
 use quoit_ring::{ShardCount, ShardId};
 
 use crate::events::Task;
+use crate::trace::beginning;
 use crate::{At, Shard, SimulatedCluster, Watcher};
 
 /// Maximum delay of most letters.
@@ -60,7 +61,7 @@ impl SimulatedCluster {
         let last_us = &mut self.shard_mut(from).letters_us[to.index()];
         *last_us = (now_us + delay_us).max(*last_us);
         let (delay_us, to) = (*last_us - now_us, At { shard: to, ..from });
-        self.log(|| format!("{from} -> {to} {letter:?}"));
+        self.log(|| beginning(format_args!("{from} -> {to} {letter:?}")));
         self.schedule_task(delay_us, to, Task::Event(Box::new(CoreEvent::Letter(letter))));
     }
 

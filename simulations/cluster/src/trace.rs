@@ -2,7 +2,10 @@
 //! readable log. Equal hashes mean equal runs (invariant 19), so the log must not influence the
 //! hash.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write};
+
+/// Length at which the text of a message is cut. With whole values, the log of one run could fill the memory.
+const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The trace of a run.
 pub struct Trace {
@@ -48,5 +51,31 @@ impl Trace {
     /// Ends the log and returns it; `None` if none was kept.
     pub fn take_lines(&mut self) -> Option<String> {
         self.lines.take()
+    }
+}
+
+/// The beginning of a text, for a line of the log. The rest is not even made.
+pub(crate) fn beginning(text: fmt::Arguments<'_>) -> String {
+    struct Limited(String);
+    impl Write for Limited {
+        fn write_str(&mut self, part: &str) -> fmt::Result {
+            self.0.push_str(part);
+            if self.0.len() < TEXT_BYTES_MAX { Ok(()) } else { Err(fmt::Error) }
+        }
+    }
+    let mut limited = Limited(String::new());
+    let is_cut = limited.write_fmt(text).is_err();
+    limited.0 + if is_cut { "..." } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_texts_are_cut() {
+        assert_eq!(beginning(format_args!("{:?}", [1, 2])), "[1, 2]");
+        let long = beginning(format_args!("{:?}", vec![7; 1 << 20]));
+        assert!(long.ends_with("...") && long.len() < TEXT_BYTES_MAX + 10, "{}", long.len());
     }
 }
