@@ -85,3 +85,15 @@ fn the_quiet_period_waits_for_a_queue_that_it_has_filled() {
 fn the_copy_of_a_cancelled_move_stays_until_the_loss_of_the_only_owner_is_accepted() {
     holds(179_909_285_818_311, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn eight_primaries_that_rebuild_one_large_item_come_to_an_end() {
+    holds(179_909_285_821_295, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_entries_of_a_long_batch_pass_short_queues() {
+    holds(179_909_285_820_607, Profile::Wide);
+}

@@ -91,6 +91,8 @@ const PAUSE_MS_FIRST: u64 = 1;
 const PAUSE_MS_MAX: u64 = 64;
 /// Takes the place of [`PAUSE_MS_MAX`] for attempts that take long.
 const SLOW_PAUSE_MS_MAX: u64 = 4_000;
+/// Longest time for which a node leaves a rebuild to its rivals, for each replica of the key.
+const YIELD_MS: u64 = 5_000;
 
 /// A list with an item for each request of a round. Most rounds have one request, which needs no allocation.
 pub(crate) type PerRequest<T> = SmallVec<[T; 1]>;
@@ -462,6 +464,7 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        self.yield_late_rebuild(turn, lent);
         self.refuse_late_requests(turn);
         if self.requests.is_empty() {
             return Progress::Done;

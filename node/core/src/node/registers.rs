@@ -203,7 +203,9 @@ impl NodeCore {
         let Ok(routed) = admission::route_rebuild(rebuild, &mut turn) else { return };
         let RoutedWrite { routing, stored_key, deadline, .. } = routed;
         let is_primary = admission::coordinated_routing(routing, turn.cluster).is_ok();
-        if self.shard.key_queues.has_rebuild(&stored_key) {
+        if self.shard.key_queues.has_rebuild(&stored_key)
+            || self.shard.pending.rebuilds.has_yielded(&stored_key, now.instant)
+        {
             return;
         }
         let task = if is_primary { RegisterTask::Rebuild } else { RegisterTask::Read };

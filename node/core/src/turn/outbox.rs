@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use quoit_protocol::{ClientResponse, Export, Get, Key};
 use quoit_ring::{HybridClock, NodeId, TableId, Token, VnodeIndex};
+use quoit_storage::layout::StoredKey;
 
 use super::closed_time::ClosedTime;
 use super::in_flight::InFlight;
@@ -172,6 +173,11 @@ impl<'a> Outbox<'a> {
         // The rebuild is no part of the client's request. Without the trace id, requests for one key are also equal.
         let routing = Routing { trace: None, ..routing };
         self.pending.rebuilds.request(Rebuild { routing, key, node });
+    }
+
+    /// Has no rebuild of a key in a `register` table begin for a time.
+    pub(crate) fn yield_rebuild(&mut self, key: StoredKey, for_ms: u64, now: Instant) {
+        self.pending.rebuilds.yield_key(key, for_ms, now);
     }
 
     /// Requests the read of a single key for a scan. The read begins at the end of the event.

@@ -1,10 +1,11 @@
 //! The queue of keys that are to be rebuilt. Any part of the core may find an incomplete key. The rebuild is an operation
 //! of its own, so it begins only at the end of the event.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::Key;
 use quoit_ring::NodeId;
+use quoit_storage::layout::StoredKey;
 
 use crate::messages::operation::Routing;
 use crate::time::Instant;
@@ -33,6 +34,8 @@ pub(crate) struct Rebuilds {
     pub(crate) running: usize,
     /// When the optional rebuilds so far are paid for.
     paid_at: Instant,
+    /// The keys of `register` tables whose rebuild is left to other nodes, each until a time.
+    yielded: BTreeMap<StoredKey, Instant>,
 }
 
 impl Rebuilds {
@@ -44,6 +47,16 @@ impl Rebuilds {
             self.paid_at = self.paid_at.max(now).plus_ms(OPTIONAL_COST_MS);
         }
         is_admitted
+    }
+
+    /// Leaves the rebuild of a key to other nodes for a time.
+    pub(super) fn yield_key(&mut self, key: StoredKey, for_ms: u64, now: Instant) {
+        self.yielded.retain(|_, until| now < *until);
+        self.yielded.insert(key, now.plus_ms(for_ms));
+    }
+
+    pub(crate) fn has_yielded(&self, key: &StoredKey, now: Instant) -> bool {
+        self.yielded.get(key).is_some_and(|until| now < *until)
     }
 
     /// Queues a rebuild, unless an equal one waits or there are too many.

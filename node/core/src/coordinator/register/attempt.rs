@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::super::OTHER_RECORD_MS;
 use super::{
     ATTEMPTS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, RegisterTask,
-    SLOW_PAUSE_MS_MAX, Step, WaitingRequest,
+    SLOW_PAUSE_MS_MAX, Step, WaitingRequest, YIELD_MS,
 };
 use crate::admission;
 use crate::coordinator::abridged::AbridgedAnswers;
@@ -284,6 +284,19 @@ impl RegisterOperation {
         }
         self.wants_values = false;
         self.begin_attempt(turn, lent)
+    }
+
+    /// Leaves a rebuild to the others for a random time, if they have interrupted it until its deadline. Each primary that finds the
+    /// key different rebuilds it, and their promises keep it different. A new round would begin with short pauses again.
+    pub(super) fn yield_late_rebuild(&self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) {
+        let now = turn.instant();
+        let is_late_rebuild = |it: &WaitingRequest| {
+            matches!(it.request.task, RegisterTask::Rebuild) && it.request.deadline <= now
+        };
+        if self.attempt > 1 && self.requests.iter().any(is_late_rebuild) {
+            let for_ms = lent.dots.draw_pause_ms(YIELD_MS * self.tally.replica_count() as u64);
+            turn.outbox.yield_rebuild(self.stored_key.clone(), for_ms, now);
+        }
     }
 
     /// Refuses the requests whose deadline has passed. The others stay.
