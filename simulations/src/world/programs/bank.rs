@@ -58,6 +58,8 @@ struct Write {
     expires: bool,
     /// The least and the greatest cut time that the write may have; `None` if the outcome is unknown.
     times: Option<(WallTime, WallTime)>,
+    /// The tables whose restore has begun while the write was under way.
+    overtaken_by: Vec<TableId>,
 }
 
 /// The table. In every second run, it gets its history only during the load.
@@ -111,8 +113,10 @@ pub(super) async fn run(program: &Program) -> Outcome {
             items.iter().map(|it| (text(&it.key.partition), text(&it.siblings[0].bytes))),
         );
         let expiring = items.iter().find(|it| it.siblings[0].expires.is_some());
-        let fault =
-            books.borrow().fault_in(&values, at).or(expiring.map(|it| format!("{it:?} expires")));
+        let fault = books
+            .borrow()
+            .fault_in(&values, id, at)
+            .or(expiring.map(|it| format!("{it:?} expires")));
         program.expect(
             |it| &mut it.restores,
             fault.is_none(),
@@ -178,11 +182,13 @@ async fn write(program: &Program, books: &RefCell<Books>, key: &'static str, pau
         // A stored time that is not allowed must not excuse a wrong restore.
         let exact =
             stored.filter(|it| allowed.is_some_and(|(least, most)| (least..=most).contains(it)));
-        let late = link.look(move |world, _| after_restores(world, id, key, dot?)).await;
+        let overtaken_by = link
+            .look(move |world, _| restores_since(world, id, key, dot?))
+            .await
+            .unwrap_or_default();
         let times = exact.map(|it| (it, it)).or(allowed);
-        let times = times.map(|(least, most)| (least, most.max(late.unwrap_or_default())));
         let books = &mut *books.borrow_mut();
-        books.writes.entry(key).or_default().push(Write { value, expires, times });
+        books.writes.entry(key).or_default().push(Write { value, expires, times, overtaken_by });
         books.moments.extend(time.map(|it| it.min(link.wall())));
     }
 }
@@ -194,11 +200,17 @@ fn stored_cut(world: &World, table: TableId, key: &'static str, dot: Dot) -> Opt
     extensions.find(|it| it.stamp.is_some_and(|stamp| stamp.dot == dot)).map(|it| it.cut)
 }
 
-/// The first time after those of the restores that have begun since the round that made a write.
-fn after_restores(world: &World, table: TableId, key: &'static str, dot: Dot) -> Option<WallTime> {
+/// The tables whose restore has begun since the round that made a write.
+fn restores_since(
+    world: &World,
+    table: TableId,
+    key: &'static str,
+    dot: Dot,
+) -> Option<Vec<TableId>> {
     let made = line(world, table, key)?.proposed_in(dot)?;
-    let restores = world.newest_record().tables.iter().filter_map(|it| it.restore.as_ref());
-    restores.filter(|it| it.began > made).map(|it| WallTime(it.at.0 + 1)).max()
+    let tables = world.newest_record().tables.iter();
+    let later = tables.filter(|it| it.restore.as_ref().is_some_and(|it| it.began > made));
+    Some(later.map(|it| it.id).collect())
 }
 
 fn line<'a>(world: &'a World, table: TableId, key: &'static str) -> Option<&'a Line> {
@@ -245,11 +257,19 @@ async fn restore(program: &Program, books: &RefCell<Books>, name: &str) -> Outco
 
 impl Books {
     /// What is wrong with the values of a table that was restored to this time.
-    fn fault_in(&self, values: &BTreeMap<String, String>, at: WallTime) -> Option<String> {
+    fn fault_in(
+        &self,
+        values: &BTreeMap<String, String>,
+        table: TableId,
+        at: WallTime,
+    ) -> Option<String> {
         for (key, writes) in &self.writes {
-            let last = writes.iter().rfind(|it| it.times.is_some_and(|(_, most)| most <= at));
+            let is_certain = |it: &&Write| {
+                it.times.is_some_and(|(_, most)| most <= at) && !it.overtaken_by.contains(&table)
+            };
+            let last = writes.iter().rfind(is_certain);
             let is_open =
-                |it: &&Write| it.times.is_none_or(|(least, most)| least <= at && at < most);
+                |it: &&Write| it.times.is_none_or(|(least, _)| least <= at) && !is_certain(it);
             let mut possible = writes.iter().filter(is_open).chain(last);
             let value = values.get(*key);
             let fits = |it: &Write| it.value.as_ref() == value || (it.expires && value.is_none());
