@@ -179,6 +179,10 @@ pub(crate) struct RegisterOperation {
     first_sent: Option<HybridTime>,
     /// Greatest time that a replica requires the next ballot to exceed.
     older: HybridTime,
+    /// When a replica has last required that.
+    interrupted_at: Instant,
+    /// Number of attempts in which any has.
+    interruptions: u8,
     /// Whether a replica follows another cluster record than this attempt.
     is_other_record: bool,
     /// Whether the connection to a replica was lost during this attempt.
@@ -297,6 +301,8 @@ impl RegisterOperation {
             reserving: None,
             first_sent: None,
             older: HybridTime::ZERO,
+            interrupted_at: turn.instant(),
+            interruptions: 0,
             is_other_record: false,
             has_lost_peer: false,
             may_meet_intent: false,
@@ -413,7 +419,8 @@ impl RegisterOperation {
         let is_promise = self.step == Step::Promises;
         match refusal {
             Refusal::Older(time) => {
-                self.older = self.older.max(*time);
+                self.interruptions += u8::from(self.older == HybridTime::ZERO);
+                (self.older, self.interrupted_at) = (self.older.max(*time), turn.instant());
                 self.limit_wait(turn);
             }
             // A replica with an older record may not know a new table.

@@ -149,7 +149,7 @@ impl Tasks {
     }
 
     fn begin_waiting(&mut self, turn: &mut Turn<'_>) {
-        // Of a burst that is longer than their queues, the replicas would each take other tasks, and none would get a majority.
+        // If a burst exceeds the replicas' queues, each replica takes different tasks, and no task gets a majority.
         let running_max = RUNNING_MAX.min(turn.cluster.config.storage_requests_max);
         while self.purposes.len() - self.waiting.len() < running_max
             && let Some((number, table, key, task)) = self.waiting.pop_front()

@@ -175,7 +175,7 @@ impl<'a> Outbox<'a> {
         self.pending.rebuilds.request(Rebuild { routing, key, node });
     }
 
-    /// Has no rebuild of a key in a `register` table begin for a time.
+    /// Suppresses the rebuilds of a key in a `register` table for a time.
     pub(crate) fn yield_rebuild(&mut self, key: StoredKey, for_ms: u64, now: Instant) {
         self.pending.rebuilds.yield_key(key, for_ms, now);
     }

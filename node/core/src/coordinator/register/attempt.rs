@@ -238,11 +238,10 @@ impl RegisterOperation {
     /// refused, which is half the time of a whole attempt if the first of the two steps was refused. Within a datacenter,
     /// the first refusal does not count: it mostly comes from the reservation of a coordinator that has failed.
     fn longest_pause_ms(&self, turn: &Turn<'_>) -> u64 {
-        let taken_ms = turn.instant().ms_since(self.attempt_began);
         let rivals_ms = if turn.cluster.needs_far_nodes(&self.tally) {
-            self.pause_ms_max.saturating_mul(2 * taken_ms.max(1))
-        } else if self.attempt > 1 && self.older > HybridTime::ZERO {
-            4 * taken_ms
+            self.pause_ms_max.saturating_mul(2 * turn.instant().ms_since(self.attempt_began).max(1))
+        } else if self.interruptions > 1 && self.older > HybridTime::ZERO {
+            4 * self.interrupted_at.ms_since(self.attempt_began)
         } else {
             0
         };
@@ -293,7 +292,7 @@ impl RegisterOperation {
         let is_late_rebuild = |it: &WaitingRequest| {
             matches!(it.request.task, RegisterTask::Rebuild) && it.request.deadline <= now
         };
-        if self.attempt > 1 && self.requests.iter().any(is_late_rebuild) {
+        if self.interruptions > 0 && self.requests.iter().any(is_late_rebuild) {
             let for_ms = lent.dots.draw_pause_ms(YIELD_MS * self.tally.replica_count() as u64);
             turn.outbox.yield_rebuild(self.stored_key.clone(), for_ms, now);
         }

@@ -497,6 +497,42 @@ fn pauses_are_longer_than_the_attempts_that_a_rival_interrupts() {
 }
 
 #[test]
+fn the_wait_for_a_silent_replica_does_not_lengthen_the_pauses() {
+    let mut key = Coordinator::new(record());
+    let deadline = key.bench.now().plus_ms(60_000);
+    let request = RegisterRequest { deadline, ..key.request(0, add_one()) };
+    key.begin_requests(vec![request]);
+    for attempt in 0..6 {
+        let ballot = key.other_ballot();
+        key.replica(B).promised = Some(ballot);
+        key.serve([OWN, B]);
+        key.wait();
+        assert_eq!(key.waits_for(), Some(Step::Pause));
+        let began_ms = key.bench.at_ms;
+        key.wait();
+        assert!(key.bench.at_ms - began_ms <= PAUSE_MS_FIRST << attempt);
+    }
+}
+
+#[test]
+fn a_late_rebuild_is_left_to_others_only_if_they_have_interrupted_it() {
+    for has_rival in [false, true] {
+        let mut key = Coordinator::holding(&state(10, "1"));
+        key.begin([RegisterTask::Rebuild]);
+        let stored_key = key.operation.as_ref().expect("it waits").stored_key().clone();
+        if has_rival {
+            let ballot = key.other_ballot();
+            [B, C].into_iter().for_each(|node| key.replica(node).promised = Some(ballot));
+            key.serve([B, C]);
+        }
+        while key.waits_for().is_some() {
+            key.wait();
+        }
+        assert_eq!(key.bench.pending.rebuilds.has_yielded(&stored_key, key.bench.now()), has_rival);
+    }
+}
+
+#[test]
 fn a_promise_with_a_state_above_the_ballot_counts_as_a_refusal() {
     let mut key = Coordinator::holding(&state(10, "1"));
     key.begin([add_one()]);
