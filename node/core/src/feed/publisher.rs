@@ -150,7 +150,7 @@ impl Tasks {
 
     fn begin_waiting(&mut self, turn: &mut Turn<'_>) {
         // If a burst exceeds the replicas' queues, each replica takes different tasks, and no task gets a majority.
-        let running_max = RUNNING_MAX.min(turn.cluster.config.storage_requests_max);
+        let running_max = turn.cluster.config.storage_requests_max.clamp(2, RUNNING_MAX);
         while self.purposes.len() - self.waiting.len() < running_max
             && let Some((number, table, key, task)) = self.waiting.pop_front()
         {

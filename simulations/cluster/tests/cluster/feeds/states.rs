@@ -50,7 +50,7 @@ fn each_write_is_published_at_once_and_only_once() {
     }
 }
 
-/// A batch is stored at the moment at which its flags are to be cleared, and fills the queue.
+/// A batch is stored at the moment at which its flags are to be cleared, and fills the queue. A publisher runs two tasks at least.
 #[test]
 fn a_full_queue_of_the_only_replica_does_not_repeat_events_for_ever() {
     for policy in POLICIES {
