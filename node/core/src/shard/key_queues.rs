@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quoit_protocol::Key;
 use quoit_storage::layout::StoredKey;
 
-use crate::coordinator::register::{
-    ROUND_EDITS_BYTES_MAX, ROUND_REQUESTS_MAX, RegisterRequest, RegisterTask,
-};
+use crate::coordinator::register::{ROUND_EDITS_BYTES_MAX, ROUND_REQUESTS_MAX, RegisterRequest};
 use crate::messages::operation::Routing;
 use crate::time::Instant;
 
@@ -28,7 +26,7 @@ pub(crate) struct KeyRequest {
 impl KeyRequest {
     /// Whether the node itself rebuilds the key, and no client waits.
     pub(crate) fn is_rebuild(&self) -> bool {
-        matches!(self.request.task, RegisterTask::Rebuild)
+        self.request.is_rebuild()
     }
 }
 
@@ -153,6 +151,7 @@ impl KeyQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::coordinator::register::RegisterTask;
     use crate::messages::operation::Origin;
     use quoit_ring::{ConfigurationNumber, TableId, Token, VnodeIndex};
 

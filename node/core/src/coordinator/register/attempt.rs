@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
 use super::{
-    ATTEMPTS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, RegisterTask,
-    SLOW_PAUSE_MS_MAX, Step, WaitingRequest, YIELD_MS,
+    ATTEMPTS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, SLOW_PAUSE_MS_MAX, Step,
+    WaitingRequest, YIELD_MS,
 };
 use crate::admission;
 use crate::coordinator::abridged::AbridgedAnswers;
@@ -29,7 +29,7 @@ impl RegisterOperation {
             Ok(present) => present,
             Err(failure) => return self.refuse_all(&failure, turn),
         };
-        let is_rebuild = |it: &WaitingRequest| matches!(it.request.task, RegisterTask::Rebuild);
+        let is_rebuild = |it: &WaitingRequest| it.request.is_rebuild();
         let replica_count = tally.replica_count();
         let tally = match self.requests.iter().all(is_rebuild) {
             true => rebuild_tally(routing.vnode, tally, turn.cluster),
@@ -289,9 +289,8 @@ impl RegisterOperation {
     /// key different rebuilds it, and their promises keep it different. A new round would begin with short pauses again.
     pub(super) fn yield_late_rebuild(&self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) {
         let now = turn.instant();
-        let is_late_rebuild = |it: &WaitingRequest| {
-            matches!(it.request.task, RegisterTask::Rebuild) && it.request.deadline <= now
-        };
+        let is_late_rebuild =
+            |it: &WaitingRequest| it.request.is_rebuild() && it.request.deadline <= now;
         if self.interruptions > 0 && self.requests.iter().any(is_late_rebuild) {
             let for_ms = lent.dots.draw_pause_ms(YIELD_MS * self.tally.replica_count() as u64);
             turn.outbox.yield_rebuild(self.stored_key.clone(), for_ms, now);

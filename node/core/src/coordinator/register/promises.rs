@@ -15,7 +15,7 @@ use quoit_storage::codec;
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
-use super::{RegisterOperation, RegisterTask, Step};
+use super::{RegisterOperation, Step};
 use crate::coordinator::abridged::least_detail;
 use crate::coordinator::{reading_order, too_few_answers};
 use crate::messages::operation::Progress;
@@ -146,7 +146,7 @@ impl RegisterOperation {
 
     /// Whether one of the requests is a rebuild.
     pub(super) fn is_rebuild(&self) -> bool {
-        self.requests.iter().any(|waiting| matches!(waiting.request.task, RegisterTask::Rebuild))
+        self.requests.iter().any(|waiting| waiting.request.is_rebuild())
     }
 
     /// Whether this round is a rebuild that can succeed with the promises of these replicas, because those that have lost

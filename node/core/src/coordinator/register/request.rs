@@ -56,6 +56,10 @@ impl RegisterRequest {
         let is_step = matches!(self.task, RegisterTask::Prepare(_) | RegisterTask::Release { .. });
         (self.is_task && !is_step) || self.origin == Origin::Nobody
     }
+
+    pub(crate) fn is_rebuild(&self) -> bool {
+        matches!(self.task, RegisterTask::Rebuild)
+    }
 }
 
 /// What a request wants.
