@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use quoit_client::{ConflictPolicy, TableOptions};
-use quoit_sandbox::{Signal, describe, signal, succeeds};
+use quoit_sandbox::{Signal, describe, http_get, signal, succeeds};
 
 use crate::{assert_names_the_build, cluster};
 
@@ -101,4 +101,14 @@ fn a_cluster_continues_when_nobody_reads_the_output_of_up() {
     up.wait_for_states(&["serving", "down", "down"]);
     assert_eq!(up.run(&["get", "t", "a", "--level", "one"]).trim(), "1");
     assert!(up.process.try_wait().expect("it was started here").is_none(), "up has ended");
+}
+
+#[test]
+fn the_metrics_of_a_ready_node_are_not_those_of_its_start() {
+    let up = cluster().start();
+    for node in 0..3 {
+        let metrics = http_get(up.http_address(node), "/metrics").expect("it is ready").body;
+        assert!(metrics.contains("\nquoit_serving 1\n"), "{metrics}");
+        assert!(!metrics.contains("\nquoit_cluster_epoch 0\n"), "{metrics}");
+    }
 }

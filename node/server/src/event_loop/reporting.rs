@@ -26,13 +26,14 @@ impl EventLoop {
         if self.shard.is_whole() {
             self.metrics.set_in_flight(self.core.operation_count());
         }
-        if self.observed_at.elapsed() >= METRICS_INTERVAL {
-            self.observed_at = began;
-            self.observe(now);
-        }
         let mut reasons = self.core.not_ready(now);
         if reasons.is_empty() {
             reasons.extend(self.core.hanging_disk().map(str::to_owned));
+        }
+        let becomes_ready = reasons.is_empty() && !self.unready.is_empty();
+        if becomes_ready || self.observed_at.elapsed() >= METRICS_INTERVAL {
+            self.observed_at = began;
+            self.observe(now);
         }
         if reasons != self.unready {
             self.unready.clone_from(&reasons);
@@ -66,7 +67,8 @@ impl EventLoop {
             tracing::info!(target: log_target::EVENT_LOOP, "ready");
             self.ready = true;
             self.share_record_with_backups();
-            self.health.set_isolation(self.core.isolation());
+            // Whoever learns that the node is ready must not find the metrics of its start.
+            self.observe(now);
             self.health.set_ready();
             self.service.ready();
         } else {
