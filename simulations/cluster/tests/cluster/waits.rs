@@ -1,7 +1,7 @@
 //! Plans that cannot go on: their nodes say what they wait for, and stop saying so when the plan goes on.
 
 use quoit_ring::layout::Staged;
-use quoit_ring::{ConflictPolicy, Level};
+use quoit_ring::{ConflictPolicy, Level, TableOptions};
 
 use crate::closings::{at_level, begin, finish, often, write_keys};
 use crate::membership::move_seat;
@@ -118,6 +118,27 @@ fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accep
             assert_eq!(world.read(node(left[0]), table, key), ["v"]);
         }
     }
+}
+
+/// The owner cannot tell to which placement an unreadable key belongs, and names it in each comparison of its range.
+#[test]
+fn a_damaged_key_does_not_delay_a_move_that_leaves_its_table_in_place() {
+    let (mut world, table) = World::with(1, 4, often).and_table(options(ConflictPolicy::Register));
+    let alone =
+        world.table("alone", TableOptions { replication: 1, ..options(ConflictPolicy::Latest) });
+    let (holder, learner) = (world.primaries(alone, "k")[0], world.outsiders(table, "k")[0]);
+    let vnode = world.vnode_of("k");
+    let other = (0..).map(named).find(|it| world.vnode_of(it) == vnode).expect("keys are spread");
+    for table in [table, alone] {
+        for key in ["k", other] {
+            world.put(holder, table, at_level(key, Level::All)).expect("all are up");
+        }
+        world.misplace(holder, table, "k", other);
+    }
+    // After a write over the damage, the digest of the leaf differs from that of the other replicas.
+    world.put(holder, table, at_level("k", Level::Quorum)).expect("two are intact");
+    move_seat(&mut world, vnode, learner);
+    check_end(&mut world, 1);
 }
 
 #[test]

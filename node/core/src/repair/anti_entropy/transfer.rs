@@ -466,7 +466,9 @@ impl Transfers {
         }
         for (_, key) in unknown.into_iter().filter(|(is_peers, _)| *is_peers) {
             // One key more than the limit is kept. It shows that this transfer does not copy all of them.
-            if transfer.large_keys.len() <= LARGE_SETS_MAX {
+            if transfer.large_keys.len() <= LARGE_SETS_MAX
+                && job.compares_any([key.bytes()].into_iter(), record)
+            {
                 transfer.large_keys.push_back(key.clone());
             }
             request_rebuild(key, id.peer, turn);

@@ -83,7 +83,7 @@ impl Job {
     /// Whether any of these keys may belong to the job's placement. A store cannot read the label of a damaged key, so
     /// it reports the key to the jobs of all placements. Nobody rebuilds the key on a node that is not its replica, and
     /// the other placements must not wait for that.
-    fn compares_any<'a>(
+    pub(in super::super) fn compares_any<'a>(
         &self,
         mut keys: impl Iterator<Item = &'a Bytes>,
         record: &ClusterRecord,
