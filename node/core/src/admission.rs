@@ -161,7 +161,11 @@ fn stored_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<Store
 }
 
 /// Like [`stored_key_of`], for a key that a background job has found. It may have been written under a higher limit.
-fn held_key_of(routing: Routing, key: &Key, cluster: &Cluster) -> Result<StoredKey, Failure> {
+pub(crate) fn held_key_of(
+    routing: Routing,
+    key: &Key,
+    cluster: &Cluster,
+) -> Result<StoredKey, Failure> {
     let record = cluster.record()?;
     let token = record.token(&key.partition);
     if record.vnodes.vnode_of(token) != routing.vnode {

@@ -8,14 +8,16 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
 use super::NodeCore;
+use crate::admission::held_key_of;
 use crate::repair::anti_entropy::{Removal, Wanted};
 use crate::repair::scrub::damaged::is_replica_of;
 use crate::time::Now;
+use crate::turn::rebuilds::Rebuild;
 
 /// How often the comparisons are requested, in milliseconds.
 const COMPARE_EVERY_MS: u64 = 30_000;
@@ -41,6 +43,22 @@ impl NodeCore {
     pub fn rebuild_keys(&mut self, mut keys: Vec<StoredKey>, now: Now) {
         keys.retain(|key| is_replica_of(key, &self.cluster));
         self.shard.scrub.damaged.add(keys, now.instant);
+    }
+
+    /// Remembers a damaged key that only this node has, so that an operator can see it and accept its loss before the scrub finds it.
+    /// In a distrusted virtual node, intact keys are refused too.
+    pub(super) fn note_if_lost(&mut self, rebuild: &Rebuild, now: Now) {
+        let (routing, own) = (rebuild.routing, self.cluster.own());
+        let is_alone =
+            |it: &ClusterRecord| it.primaries(routing.vnode, routing.placement).eq([own]);
+        let distrust = self.shard.recovery.distrust(routing.vnode);
+        if rebuild.node == own
+            && self.cluster.consensus.current().is_some_and(|record| is_alone(record))
+            && !distrust.is_some_and(|it| it.concerns(routing.placement))
+            && let Ok(key) = held_key_of(routing, &rebuild.key, &self.cluster)
+        {
+            self.shard.scrub.damaged.add(vec![key], now.instant);
+        }
     }
 
     /// Whether this replica may give up everything that it holds in these ranges of stored keys. The first call for a

@@ -183,6 +183,21 @@ fn a_table_without_other_replicas_distrusts_only_the_lost_keys() {
 }
 
 #[test]
+fn an_accepted_loss_deletes_a_damaged_key_that_only_a_request_has_found() {
+    for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, alone) = world(8, TableOptions { replication: 1, ..options(policy) });
+        let holder = world.primaries(alone, "lost")[0];
+        world.put(holder, alone, put("lost", "v")).expect("it is up");
+        world.damage(holder, alone, "lost");
+        world.get(holder, alone, "lost").expect_err("the key is damaged");
+        world.accept_loss(holder);
+        world.run_ms(1_000);
+        assert_eq!(world.read(holder, alone, "lost"), [""; 0], "{policy:?}");
+        world.end();
+    }
+}
+
+#[test]
 fn two_replicas_that_have_lost_writes_do_not_refill_each_other() {
     let (mut world, table) = world(4, options(ConflictPolicy::Siblings));
     world.put(node(1), table, put("k", "v")).expect("all are up");
