@@ -8,9 +8,9 @@ use quoit_core::NodeCore;
 use quoit_protocol::{Get, Got, Head, Seen};
 use quoit_ring::{ConflictPolicy, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
-use quoit_simulated_cluster::{Machine, Process, SimulatedCluster, index_of};
+use quoit_simulated_cluster::{Machine, Process, SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
-use quoit_storage::store::Found;
+use quoit_storage::store::{Distrust, Found};
 use quoit_storage::version::{Content, Version};
 
 use super::World;
@@ -259,7 +259,26 @@ impl World {
         self.repair_until_gone(cluster, EXCHANGES_S, |world, cluster| {
             let keys = tables.iter().flat_map(|table| NEVER_WRITTEN.map(move |key| (*table, key)));
             let mut unknown = keys.flat_map(|(table, key)| world.found(cluster, table, key));
-            unknown.find(|(_, found)| *found == Found::Unreadable).map(|it| it.0)
+            let refusing = unknown.find(|(_, found)| *found == Found::Unreadable).map(|it| it.0);
+            refusing.or_else(|| world.find_refilling(cluster))
+        })
+    }
+
+    /// A replica that does not count in some virtual node, for tables that other replicas hold too.
+    fn find_refilling(&self, cluster: &SimulatedCluster) -> Option<NodeId> {
+        let record = self.newest_record();
+        let placements = record.placements();
+        cluster.running_shards().into_iter().find_map(|at| {
+            let (node, shard) = (node_id(at.node), cluster.shard(at));
+            let is_refilling = |(vnode, distrust): (VnodeIndex, Distrust)| {
+                placements.iter().any(|it| {
+                    distrust.concerns(*it)
+                        && at.shard.has(vnode, record.vnodes)
+                        && record.is_primary(node, vnode, *it)
+                        && record.replica_count(vnode, *it) > 1
+                })
+            };
+            shard.worker.reader.distrusted().into_iter().any(is_refilling).then_some(node)
         })
     }
 

@@ -97,3 +97,16 @@ fn eight_primaries_that_rebuild_one_large_item_come_to_an_end() {
 fn the_entries_of_a_long_batch_pass_short_queues() {
     holds(179_909_285_820_607, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_operator_accepts_no_loss_in_a_virtual_node_that_is_being_refilled() {
+    holds(179_909_285_823_538, Profile::Wide);
+    holds(179_909_285_825_088, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_damaged_key_of_a_table_with_another_n_stops_no_move() {
+    holds(179_909_285_823_875, Profile::Wide);
+}
