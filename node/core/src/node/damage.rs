@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
@@ -49,11 +49,11 @@ impl NodeCore {
     /// In a distrusted virtual node, intact keys are refused too.
     pub(super) fn note_if_lost(&mut self, rebuild: &Rebuild, now: Now) {
         let (routing, own) = (rebuild.routing, self.cluster.own());
-        let is_alone =
-            |it: &ClusterRecord| it.primaries(routing.vnode, routing.placement).eq([own]);
+        let is_alone = (self.cluster.consensus.current())
+            .is_some_and(|it| it.primaries(routing.vnode, routing.placement).eq([own]));
         let distrust = self.shard.recovery.distrust(routing.vnode);
         if rebuild.node == own
-            && self.cluster.consensus.current().is_some_and(|record| is_alone(record))
+            && is_alone
             && !distrust.is_some_and(|it| it.concerns(routing.placement))
             && let Ok(key) = held_key_of(routing, &rebuild.key, &self.cluster)
         {
