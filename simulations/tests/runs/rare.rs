@@ -110,3 +110,9 @@ fn the_operator_accepts_no_loss_in_a_virtual_node_that_is_being_refilled() {
 fn a_damaged_key_of_a_table_with_another_n_stops_no_move() {
     holds(179_909_285_823_875, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_key_that_is_not_relabelled_yet_does_not_count_after_a_power_failure() {
+    holds(179_909_285_830_479, Profile::Wide);
+}

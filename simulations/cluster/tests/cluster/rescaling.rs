@@ -6,9 +6,10 @@ use quoit_protocol::{ClientResponse, TableChange};
 use quoit_ring::layout::{Stage, Staged};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex};
 use quoit_storage::digest::leaves_of;
+use quoit_storage::store::Durability;
 
 use crate::closings::{at_level, begin, finish, often, read, write_keys};
-use crate::world::{WEST_AND_EAST, World, node, options};
+use crate::world::{WEST_AND_EAST, World, node, options, put};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
 const POLICIES: [ConflictPolicy; 3] =
@@ -230,6 +231,34 @@ fn an_older_copy_of_a_disk_is_relabelled_before_it_is_refilled() {
     world.run_ms(20_000);
     check_stores(&mut world, table, &keys);
     world.end();
+}
+
+/// The former placement is left with a `register` table, which needs no refill after a power failure.
+#[test]
+fn a_key_with_a_former_label_does_not_count_before_its_table() {
+    let (mut world, table) =
+        World::sized(1, 3, 1, without_repair).and_table(options(ConflictPolicy::Latest));
+    world.table("locks", options(ConflictPolicy::Register));
+    world.put(node(1), table, at_level("k", Level::All)).expect("all are up");
+    world.crash(node(3), false);
+    world.machine_mut(node(3)).layout.store.durability = Durability::Periodic;
+    world.recover_all();
+    world.run_ms(3_000);
+    world.rescale(table, 2);
+    world.run_until("the table is apart", |world| {
+        world.ids().into_iter().any(|id| stage(world, id) == Some(Stage::Separating))
+    });
+    world.crash(node(3), true);
+    world.put(node(1), table, put("k", "new")).expect("two of three");
+    let new = world.stored(node(1), table, "k");
+    world.start(node(3));
+    for _ in 0..5_000 {
+        let held = world.stored(node(3), table, "k");
+        assert!(held.is_none() || held == new, "{held:?}");
+        world.run_us(200);
+    }
+    wait_for_end(&mut world);
+    check_stores(&mut world, table, &["k"]);
 }
 
 #[test]
