@@ -256,8 +256,8 @@ impl NodeCore {
         if self.shard.anti_entropy.has_merged() || self.shard.membership.has_results() {
             self.on_vnodes_merged(now);
         }
-        self.end_relabelling(now);
         self.trust_refilled_vnodes(now, effects);
+        self.end_relabelling(now);
         self.advance_sweeps(now, effects);
         self.advance_membership(now, effects);
         self.finish_event(now, effects);

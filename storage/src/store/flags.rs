@@ -144,7 +144,8 @@ impl Reader {
                 return is_absent.then(Default::default);
             };
             let held = Held::open(key, &sealed)?;
-            let is_complete = !held.is_marked && held.era >= trust.trusted_from(key, held.label);
+            let trusted_from = trust.trusted_from(key, self.placement.or(held.label));
+            let is_complete = !held.is_marked && held.era >= trusted_from;
             is_complete.then(|| (held.set.dots(), held.flag))
         })?;
         Some(FlagState { set, flag, floor: self.floor_at(key.bytes()) })

@@ -206,7 +206,7 @@ impl Reader {
     /// The meaning of what the tables have under a key.
     fn judge(&self, key: &StoredKey, sealed: Option<Bytes>, trust: &Trust) -> Found {
         match sealed {
-            Some(sealed) => open(key, &sealed, trust),
+            Some(sealed) => open(key, &sealed, trust, self.placement),
             None if trust.trusted_from(key, self.placement) > Era(0) => Found::Unreadable,
             None => Found::Set(Bytes::new()),
         }
@@ -332,7 +332,7 @@ impl Reader {
                 if key.table() != table {
                     return true;
                 }
-                let found = open(&key, &sealed, trust);
+                let found = open(&key, &sealed, trust, self.placement);
                 let row_bytes = match &found {
                     Found::Set(set) if with_values => key.bytes().len() + whole_bytes(set),
                     Found::Set(_) | Found::Unreadable => key.bytes().len() + sealed.len(),
@@ -459,12 +459,14 @@ fn gather(
         .collect()
 }
 
-/// Opens the envelope under a key, and decides whether its set can be trusted.
-fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust) -> Found {
+/// Opens the envelope under a key, and decides whether its set can be trusted. That depends on the `placement` of its table.
+/// The key's label serves only if that is unknown, because it may be a former placement.
+fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust, placement: Option<Placement>) -> Found {
     match Stored::open(key.bytes(), sealed) {
         Ok(Stored { standing, set })
             if !standing.incomplete
-                && standing.era >= trust.trusted_from(key, Some(standing.placement)) =>
+                && standing.era
+                    >= trust.trusted_from(key, placement.or(Some(standing.placement))) =>
         {
             Found::Set(set)
         }

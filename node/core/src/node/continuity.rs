@@ -213,10 +213,6 @@ impl NodeCore {
             return;
         }
         self.propose_marks(now, effects);
-        // The store trusts a key by its label. A former placement may need no merges, although the key's table does.
-        if self.cluster.is_relabelling {
-            return;
-        }
         let own = self.cluster.config.node;
         let record = self.cluster.consensus.current();
         let due =

@@ -46,10 +46,9 @@
 //!   - A new table may give a seat to a node that distrusts the virtual node, for example to a former owner. The node has
 //!     lost nothing of tables that were created after the last record in which it had no seat. So it needs no merges for
 //!     them. Otherwise several such nodes would wait for each other.
-//! - **While a table's N changes**, three more:
+//! - **While a table's N changes**, two more:
 //!   - An owner that learns the table distrusts it without a loss, and only its step ends that.
 //!   - The placement that the table is about to get stays distrusted wherever its present one does.
-//!   - Nothing becomes trusted while keys may have former labels (`membership::relabelling`).
 //!
 //! The list of merges is kept in memory only: after a restart all others are merged again.
 
