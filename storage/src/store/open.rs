@@ -115,6 +115,9 @@ pub fn open(
         unflushed: VecDeque::new(),
         paused_counts: BTreeMap::new(),
     };
+    if found.has_unknown_loss {
+        writer.note_other_loss()?;
+    }
     engine.want_separate(writer.digests.separate_tables());
     for (key, placement) in found.incomplete {
         writer.mark_incomplete(key, placement)?;

@@ -81,6 +81,8 @@ pub(super) struct Replayed {
     pub(super) incomplete: BTreeMap<StoredKey, Placement>,
     /// The last lease is lost. That in the checkpoint is an earlier one.
     pub(super) is_lease_lost: bool,
+    /// A new era has begun, because of a loss of unknown extent.
+    pub(super) has_unknown_loss: bool,
     /// Derived entries may be missing.
     pub(super) must_derive: bool,
     /// The findings are in no checkpoint yet. Save one before the store accepts a write.
@@ -504,6 +506,7 @@ impl<'a> Replay<'a> {
             journal: self.journal,
             incomplete: self.incomplete,
             is_lease_lost: self.is_lease_lost,
+            has_unknown_loss: self.has_unknown_loss,
             must_derive,
             needs_checkpoint,
             closed: self.closed,

@@ -99,8 +99,9 @@ impl Writer {
         let last = self.last_run().unwrap_or(unknown);
         let mut era = last.era;
         if last.boot != 0 && last.boot != boot.0 {
-            // If virtual nodes are still distrusted for another reason, the power failure is not the only loss.
-            let is_first_loss = !has_lost(&self.vnodes) || last.era == self.vnodes.era();
+            // If virtual nodes are still distrusted for another reason, the power failure is not the only loss. The note is
+            // an era ahead if a start has failed below.
+            let is_first_loss = !has_lost(&self.vnodes) || last.era >= self.vnodes.era();
             era = if is_first_loss { Era(self.vnodes.era().0 + 1) } else { Era(0) };
             // Save the era before it begins. After a crash in between, the next run would otherwise find an era of
             // unknown origin, and take it for a loss of another kind.
@@ -120,6 +121,14 @@ impl Writer {
             self.vnodes.on_power_failure(&owns);
         }
         Ok(has_only_lost_power)
+    }
+
+    /// Notes that the start has found a loss of another kind. Its era may have the number that the note has for a power failure.
+    pub(super) fn note_other_loss(&mut self) -> Result<(), CommitError> {
+        match self.last_run() {
+            Some(last) if last.era != Era(0) => self.note_run(Note { era: Era(0), ..last }),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// The number of virtual nodes in the ring.

@@ -45,6 +45,32 @@ fn another_loss_is_not_reported_as_a_power_failure() {
 }
 
 #[test]
+fn a_start_that_fails_at_any_point_does_not_change_the_kind_of_the_loss() {
+    for tables_lost in [None, Some("they are damaged".to_owned())] {
+        for operations in 0.. {
+            let mut rig = rig(Durability::Periodic);
+            rig.writer.begin_run(FIRST).unwrap();
+            let mut rig = rig.crash();
+            assert_eq!(rig.writer.begin_run(SECOND), Ok(true));
+            let mut rig = rig.crash();
+            rig.disk.crash_after_operations(operations);
+            if rig.writer.begin_run(BootId(3)).is_ok() {
+                break;
+            }
+            rig.disk.crash();
+            let mut rig =
+                try_open(&rig.disk, &rig.tables, &rig.options, tables_lost.clone()).unwrap();
+            let has_only_lost_power = rig.writer.begin_run(BootId(4));
+            assert_eq!(
+                has_only_lost_power,
+                Ok(tables_lost.is_none()),
+                "after {operations} operations"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_virtual_node_that_was_handed_over_is_no_earlier_loss() {
     let owns = |vnode: VnodeIndex| vnode != VnodeIndex(1);
     let mut rig = rig(Durability::Periodic);
