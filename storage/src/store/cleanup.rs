@@ -61,6 +61,10 @@ pub struct Cleaned {
 }
 
 impl Unwanted {
+    /// No data at all.
+    pub const NOTHING: Self =
+        Self { tables: BTreeSet::new(), table_id_next: TableId(0), vnodes: BTreeSet::new() };
+
     /// Whether a table was dropped.
     pub fn is_dropped(&self, table: TableId) -> bool {
         table < self.table_id_next && !self.tables.contains(&table)

@@ -118,6 +118,9 @@ impl Reader {
             let first = leaf_of(token_of(&last));
             let end = first_readable_leaf(&*self.engine, Scope::All, first + 1);
             found.hidden = Some(first..end);
+            // Only the key with which the step begins is known.
+            let hidden = StoredKey::from_bytes(last).ok().filter(|_| found.entries == 0);
+            found.damaged.extend(hidden.filter(|it| !it.is_derived() && !it.is_out_of_line()));
             found.until = (end < LEAVES).then(|| leaf_range(end).0);
         }
         found.is_disturbed = (failed || !found.damaged.is_empty())

@@ -12,8 +12,9 @@ use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
-use super::NodeCore;
+use super::{NodeCore, turn};
 use crate::admission::held_key_of;
+use crate::event::Effects;
 use crate::repair::anti_entropy::{Removal, Wanted};
 use crate::repair::scrub::damaged::is_replica_of;
 use crate::time::Now;
@@ -45,19 +46,18 @@ impl NodeCore {
         self.shard.scrub.damaged.add(keys, now.instant);
     }
 
-    /// Remembers a damaged key that only this node has, so that an operator can see it and accept its loss before the scrub finds it.
-    /// In a distrusted virtual node, intact keys are refused too.
-    pub(super) fn note_if_lost(&mut self, rebuild: &Rebuild, now: Now) {
+    /// Has the store verify a key that it has refused, if only this node has the key. So an operator can see its damage, and accept its
+    /// loss, before the scrub finds it.
+    pub(super) fn verify_if_alone(&mut self, rebuild: &Rebuild, now: Now, effects: &mut Effects) {
         let (routing, own) = (rebuild.routing, self.cluster.own());
         let is_alone = (self.cluster.consensus.current())
             .is_some_and(|it| it.primaries(routing.vnode, routing.placement).eq([own]));
-        let distrust = self.shard.recovery.distrust(routing.vnode);
         if rebuild.node == own
             && is_alone
-            && !distrust.is_some_and(|it| it.concerns(routing.placement))
             && let Ok(key) = held_key_of(routing, &rebuild.key, &self.cluster)
         {
-            self.shard.scrub.damaged.add(vec![key], now.instant);
+            let mut turn = turn!(self, now, effects);
+            self.shard.scrub.damaged.verify(&key, &mut turn);
         }
     }
 

@@ -285,6 +285,9 @@ impl NodeCore {
                 self.on_fragment_checked((vnode, seat), &answer, now, effects)
             }
             (CoreTask::Scrub, _) => self.shard.scrub.on_failed(now.instant),
+            (CoreTask::ScrubKey, StorageAnswer::Scrubbed(found)) if !found.is_disturbed => {
+                self.shard.scrub.damaged.add(found.damaged, now.instant);
+            }
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {
                 let mut turn = turn!(self, now, effects);
                 self.shard.scrub.damaged.on_checked(&read.found, &mut turn);
@@ -311,7 +314,13 @@ impl NodeCore {
                 states::replica::on_storage((from, request), is_active, answer, &mut turn);
             }
             // A failure needs no retry: the next pass of the scrub finds the same keys again.
-            (CoreTask::ScrubRead | CoreTask::FireAndForget | CoreTask::MinorDocument, _) => {}
+            (
+                CoreTask::ScrubKey
+                | CoreTask::ScrubRead
+                | CoreTask::FireAndForget
+                | CoreTask::MinorDocument,
+                _,
+            ) => {}
             (CoreTask::Durable, StorageAnswer::Durable { sequence, lost }) => {
                 self.on_durable(sequence);
                 if let Some(distrusted) = lost {

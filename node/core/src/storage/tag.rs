@@ -90,6 +90,7 @@ impl Tag {
                 | CoreTask::ChangeHints
                 | CoreTask::DropFragment { .. }
                 | CoreTask::Scrub
+                | CoreTask::ScrubKey
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
                 | CoreTask::Cleanup
@@ -145,6 +146,8 @@ pub enum CoreTask {
     },
     /// Runs a step of the scrub.
     Scrub,
+    /// Scrubs a key that a request could not read.
+    ScrubKey,
     /// Reads a key again that the scrub has found damaged.
     ScrubRead,
     /// Computes leaf digests anew.

@@ -190,6 +190,7 @@ fn an_accepted_loss_deletes_a_damaged_key_that_only_a_request_has_found() {
         world.put(holder, alone, put("lost", "v")).expect("it is up");
         world.damage(holder, alone, "lost");
         world.get(holder, alone, "lost").expect_err("the key is damaged");
+        world.run_ms(10);
         world.accept_loss(holder);
         world.run_ms(1_000);
         assert_eq!(world.read(holder, alone, "lost"), [""; 0], "{policy:?}");

@@ -1,11 +1,11 @@
 //! The damaged keys of this replica. Each is read again and rebuilt until it is whole. A key without another replica stays until a
 //! client replaces it, or an operator accepts its loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{Placement, Table, VnodeIndex};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, Found, Mutation, Portion, Saving};
+use quoit_storage::store::{Change, Found, Mutation, Portion, Saving, ScrubStep, Unwanted};
 
 use crate::cluster::Cluster;
 use crate::event::{CoreTask, StorageRequest};
@@ -51,6 +51,21 @@ impl DamagedKeys {
                 self.check_at = self.checking.is_none().then_some(now);
             }
         }
+    }
+
+    /// Scrubs a single key. A refused read does not show damage: the virtual node may be distrusted, or the error may pass.
+    pub(crate) fn verify(&self, key: &StoredKey, turn: &mut Turn<'_>) {
+        if self.keys.contains_key(key) {
+            return;
+        }
+        let step = ScrubStep {
+            from: key.bytes().clone(),
+            entries_max: 1,
+            bytes_max: usize::MAX,
+            unwanted: Unwanted::NOTHING,
+            listed: BTreeSet::new(),
+        };
+        turn.outbox.ask_storage_for_core(CoreTask::ScrubKey, StorageRequest::Scrub(Box::new(step)));
     }
 
     /// Reads the next damaged key that is due, to see whether it was rebuilt.
