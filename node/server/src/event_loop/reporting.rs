@@ -67,7 +67,7 @@ impl EventLoop {
             tracing::info!(target: log_target::EVENT_LOOP, "ready");
             self.ready = true;
             self.share_record_with_backups();
-            // Whoever learns that the node is ready must not find the metrics of its start.
+            // The metrics come first: once the node is ready, they must not show its start any more.
             self.observe(now);
             self.health.set_ready();
             self.service.ready();
