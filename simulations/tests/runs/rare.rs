@@ -116,3 +116,15 @@ fn a_damaged_key_of_a_table_with_another_n_stops_no_move() {
 fn a_key_that_is_not_relabelled_yet_does_not_count_after_a_power_failure() {
     holds(179_909_285_830_479, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_lane_state_that_outlives_its_datacenter_gives_no_number_again() {
+    holds(179_911_963_102_957, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_power_failure_stays_one_although_the_disk_is_full_at_the_next_starts() {
+    holds(179_911_963_104_285, Profile::Wide);
+}

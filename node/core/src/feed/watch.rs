@@ -219,7 +219,9 @@ impl Watches {
             other => unreachable!("a read is not answered by {other:?}"),
         };
         let state = match state {
-            Ok(state) => state,
+            Ok(state) => state.unless_interrupted(
+                turn.cluster.table(id.table).and_then(|it| it.tracking.as_deref()),
+            ),
             // Parked reads are refused too: this node may be stopping or cut off, and another one may have events for them.
             Err(failure) => {
                 for read in mem::take(&mut lane.parked).into_iter().chain(refresh.waiting) {

@@ -11,7 +11,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quoit_protocol::feed::{FeedEvent, lane_partition};
 use quoit_protocol::{Key, decode};
-use quoit_ring::tracking::{FeedId, Lane};
+use quoit_ring::tracking::{FeedId, Lane, Tracking};
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::layout::StoredKey;
 use serde::{Deserialize, Serialize};
@@ -125,6 +125,14 @@ impl LaneState {
         let feed = self.feed.filter(|_| !events.is_empty())?;
         let first = self.next_number(feed).checked_sub(events.len() as u64)?;
         Some((feed, Batch { first, events }))
+    }
+
+    /// The state as it counts after it was read. If a loss has interrupted its feed, its events have no numbers: it may be a state
+    /// that a single replica had accepted, while the lost ones gave these numbers to other events.
+    pub(crate) fn unless_interrupted(self, tracking: Option<&Tracking>) -> Self {
+        let is_interrupted =
+            |id| tracking.and_then(|it| it.feed_by_id(id)).is_some_and(|it| it.is_interrupted);
+        Self { feed: self.feed.filter(|id| !is_interrupted(*id)), ..self }
     }
 
     /// The value of the lane's key.

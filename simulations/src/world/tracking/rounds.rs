@@ -189,7 +189,14 @@ impl World {
             Role::Lane(table, lane) => {
                 let state =
                     LaneState::decode(state.bytes.as_deref()).expect("nodes store valid states");
-                if let Some((feed, batch)) = state.numbered() {
+                // After a loss, nodes ignore these numbers.
+                if let Some((feed, batch)) = state.numbered()
+                    && !self
+                        .tracking
+                        .feeds
+                        .get(&(table, feed))
+                        .is_some_and(|it| it.feed.is_interrupted)
+                {
                     self.note_batch(
                         FeedLane { table, feed, lane },
                         &batch,

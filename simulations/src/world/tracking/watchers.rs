@@ -125,11 +125,11 @@ impl World {
                 && values.all(|it| it.checksum == value_checksum(token, &it.value))
         };
         let is_answered = matches!(page.outcome, LaneOutcome::Open | LaneOutcome::Ended);
-        numbers
-            .verdict
-            .expect(is_answered && begins_right && page.events.iter().all(is_intact), || {
-                format!("{:.2000}", format!("{read:?} gets {page:?}"))
-            });
+        // An interrupted feed lacks the batches that were not stored yet.
+        let is_placed = (is_answered && begins_right) || is_interrupted;
+        numbers.verdict.expect(is_placed && page.events.iter().all(is_intact), || {
+            format!("{:.2000}", format!("{read:?} gets {page:?}"))
+        });
         let got = Vec::from_iter(page.events.iter().map(|(number, _)| *number));
         numbers.on_read(lane, (page.first, page.next), &got, |event| {
             is_wanted(event, read.filter.as_ref())

@@ -246,6 +246,7 @@ impl Publisher {
         let is_known =
             |state: &LaneState| state.events.iter().all(|(it, _)| it.epoch <= around.record.epoch);
         let Some(state) = state.filter(is_known) else { return self.pause(around) };
+        let state = state.unless_interrupted(Some(around.tracking));
         self.stamp = done.and_then(|done| done.stamp);
         // The sequence alone would not do, because it begins again after a loss.
         if state != *self.state || self.chores.is_none() {

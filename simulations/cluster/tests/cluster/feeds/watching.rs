@@ -1,14 +1,19 @@
 //! Reads of lanes.
 
+use quoit_core::Effect;
 use quoit_core::event::{ConnectionId, Event};
+use quoit_core::peer::PeerMessage;
 use quoit_protocol::feed::{
     KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane, lane_partition,
 };
 use quoit_protocol::{ChangeTables, ClientResponse, Failure, FailureCode, TableChange};
+use quoit_ring::layout::Staged;
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, Lane, TrackingChange};
 use quoit_ring::{ConflictPolicy, NodeId};
 
 use super::{Tracked, feed, shown};
+use crate::closings::{begin, finish, often};
+use crate::removals::accept_losses;
 use crate::world::{World, named, node, put};
 
 impl Tracked {
@@ -310,4 +315,39 @@ fn a_side_without_the_voters_keeps_events_for_the_longest_retention() {
     };
     it.world.cut_off(&side);
     assert_eq!([write(&mut it), write(&mut it)], [30, 1], "days while cut off, and afterwards");
+}
+
+/// Only the first publisher has accepted its batch. The others give the number to another event, and then are lost.
+#[test]
+fn a_batch_that_comes_back_after_a_loss_gives_no_number_again() {
+    let world = World::sized(1, 5, 1, often);
+    let mut it = Tracked::in_world(world, ConflictPolicy::Register, vec![feed(1)]);
+    let [first, second, third] = it.publishers_in_order()[..] else { panic!("N is 3") };
+    let log = it.tracking().log;
+    it.world.seen = Some(Vec::new());
+    it.world.send_put(first, it.table, put("early", "v"));
+    it.world.run_until("the batch is proposed", |world| {
+        world.seen.iter().flatten().any(|(id, effect)| {
+            matches!(effect, Effect::ToPeer { message: PeerMessage::AcceptKey(it), .. }
+                if *id == first && it.head.table == log)
+        })
+    });
+    it.world.seen = None;
+    it.world.isolate(first);
+    it.world.put(second, it.table, put("late", "v")).expect("a majority runs");
+    it.world.run_ms(10_000);
+    let read = it.lane_read(LanePosition::Number(1));
+    let before = it.read_page(second, read.clone()).events;
+    assert_eq!(shown(&before[0].1), "put late:  -> v");
+
+    it.world.recover_all();
+    [second, third].into_iter().for_each(|id| it.world.crash(id, true));
+    let living = it.world.running_ids();
+    it.world.run_ms(3_000);
+    begin(&mut it.world, first.0, vec![Staged::Remove(second), Staged::Remove(third)]);
+    let living = Vec::from_iter(living.iter().map(|id| id.0));
+    finish(&mut it.world, first.0, |world| accept_losses(world, &living));
+    it.world.run_ms(5_000);
+    let page = it.read_page(first, read);
+    assert_eq!((page.outcome, page.events), (LaneOutcome::Expired, Vec::new()));
 }
