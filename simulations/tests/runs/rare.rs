@@ -128,3 +128,9 @@ fn a_lane_state_that_outlives_its_datacenter_gives_no_number_again() {
 fn a_power_failure_stays_one_although_the_disk_is_full_at_the_next_starts() {
     holds(179_911_963_104_285, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn an_interrupted_feed_ends_before_a_batch_that_was_not_stored() {
+    holds(179_911_963_109_387, Profile::Wide);
+}

@@ -189,19 +189,11 @@ impl World {
             Role::Lane(table, lane) => {
                 let state =
                     LaneState::decode(state.bytes.as_deref()).expect("nodes store valid states");
-                // After a loss, nodes ignore these numbers.
                 if let Some((feed, batch)) = state.numbered()
-                    && !self
-                        .tracking
-                        .feeds
-                        .get(&(table, feed))
-                        .is_some_and(|it| it.feed.is_interrupted)
+                    && let lane = (FeedLane { table, feed, lane })
+                    && !self.is_interrupted(lane)
                 {
-                    self.note_batch(
-                        FeedLane { table, feed, lane },
-                        &batch,
-                        "the state of the lane",
-                    );
+                    self.note_batch(lane, &batch, "the state of the lane");
                 }
             }
             Role::Item | Role::Batch(_) | Role::Entry(_) | Role::Other => {}

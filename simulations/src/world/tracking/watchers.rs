@@ -53,6 +53,11 @@ impl World {
         self.checks.numbers.verdict.expect(holds, || format!("a watch ends with: {error}"));
     }
 
+    /// Whether a loss has ended the lane's feed. Then the lane lacks a last batch that was not stored: nobody knows whether it was decided.
+    pub(super) fn is_interrupted(&self, lane: FeedLane) -> bool {
+        self.tracking.feeds.get(&(lane.table, lane.feed)).is_some_and(|it| it.feed.is_interrupted)
+    }
+
     /// Begins to read a lane from its first event to its last one.
     pub(super) fn read_whole_lane(&mut self, cluster: &mut SimulatedCluster, lane: FeedLane) {
         let definition =
@@ -74,7 +79,8 @@ impl World {
             };
             link.tell(move |world, _| {
                 // A value may have expired since the node has answered. The next try gets its event.
-                let is_behind = next < world.checks.numbers.end(lane);
+                let is_behind =
+                    next < world.checks.numbers.end(lane) && !world.is_interrupted(lane);
                 world.tracking.failure = error.or(is_behind.then(|| format!("it ends at {next}")));
             });
         });
@@ -106,7 +112,7 @@ impl World {
         }
         let record = self.record.as_ref().expect("the cluster has a record");
         let observed = self.tracking.feeds.get(&(lane.table, lane.feed));
-        let is_interrupted = observed.is_some_and(|it| it.feed.is_interrupted);
+        let is_interrupted = self.is_interrupted(lane);
         let numbers = &mut self.checks.numbers;
         numbers.on_events(
             lane,
@@ -125,7 +131,6 @@ impl World {
                 && values.all(|it| it.checksum == value_checksum(token, &it.value))
         };
         let is_answered = matches!(page.outcome, LaneOutcome::Open | LaneOutcome::Ended);
-        // An interrupted feed lacks the batches that were not stored yet.
         let is_placed = (is_answered && begins_right) || is_interrupted;
         numbers.verdict.expect(is_placed && page.events.iter().all(is_intact), || {
             format!("{:.2000}", format!("{read:?} gets {page:?}"))
