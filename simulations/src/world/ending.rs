@@ -18,6 +18,7 @@ use super::floors::set_of;
 use super::layout::FORGET_AFTER_MS;
 use super::recovery::accept_losses;
 use super::requests::FINAL_FROM;
+use super::requests::PATIENCE_US;
 use crate::plan::Action;
 use crate::workloads;
 
@@ -134,6 +135,11 @@ impl World {
         self.check_stores(cluster, &keys);
         self.check_copies(cluster, &keys);
         self.check_labels(cluster);
+        // If the clocks were set back, an intent may have become due just now.
+        self.run_while(cluster, PATIENCE_US, |_, cluster| {
+            let processes = cluster.machines.iter().filter_map(|it| it.process.as_ref());
+            processes.flat_map(|it| it.cores()).any(|core| core.operation_count() > 0)
+        });
         let members: Vec<usize> =
             (0..self.histories.len()).filter(|node| self.is_member(*node)).collect();
         for node in members {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::RunningMove;
-use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, Epoch, NodeId, VnodeIndex};
 use quoit_simulated_cluster::{At, SimulatedCluster, ids_of, index_of, node_id};
 
 use super::World;
@@ -24,6 +24,8 @@ pub(super) struct Moments {
     pub(super) joint: BTreeMap<(VnodeIndex, ConfigurationNumber), Joint>,
     /// Members that were owners or learners of a virtual node and ceased to be. They may have become so again.
     pub(super) former_replicas: BTreeSet<(NodeId, VnodeIndex)>,
+    /// The first known version of the record without each former member.
+    departures: BTreeMap<NodeId, Epoch>,
     /// Whether all faults have ended, so that no further ones may begin.
     are_over: bool,
 }
@@ -133,8 +135,15 @@ impl World {
             self.histories[at].standing == Standing::Gone && cluster.machines[at].starts() > 0
         };
         let again = record.members.iter().map(|member| member.id);
-        let again = again.filter(|node| is_new(*node)).find(|node| is_gone(*node));
-        // A recovery may continue a version from before the departure.
+        // A recovery may continue a version from before the departure. That version may also have a plan with the join.
+        let is_forgotten = |node: &NodeId| {
+            self.moments
+                .departures
+                .get(node)
+                .is_some_and(|epoch| super::recovery::has_lost(record, *epoch))
+        };
+        let again =
+            again.filter(|node| is_new(*node) && !is_forgotten(node)).find(|node| is_gone(*node));
         let recoveries = |it: &ClusterRecord| it.layout.as_ref().map(|it| it.recovered.len());
         let is_recovered = recoveries(record) > recoveries(before);
         self.checks.moves.expect(again.is_none() || is_recovered, || {
@@ -143,6 +152,7 @@ impl World {
         for left in before.members.iter().filter(|it| record.member(it.id).is_none()) {
             let parties = Parties { vnode: VnodeIndex(0), source: left.id, learner: left.id };
             moments.insert((Moment::Departed, left.id), parties);
+            self.moments.departures.insert(left.id, record.epoch);
         }
         entered.iter().for_each(|it| self.on_entered(cluster, it));
         finished.iter().for_each(|it| self.check_finished(cluster, it));

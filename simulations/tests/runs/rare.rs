@@ -134,3 +134,15 @@ fn a_power_failure_stays_one_although_the_disk_is_full_at_the_next_starts() {
 fn an_interrupted_feed_ends_before_a_batch_that_was_not_stored() {
     holds(179_911_963_109_387, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_recovered_record_may_repeat_a_join_whose_cancellation_was_lost() {
+    holds(179_911_963_109_727, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn intents_that_become_due_at_the_end_of_a_run_are_released() {
+    holds(179_911_963_110_393, Profile::Wide);
+}
