@@ -146,3 +146,9 @@ fn a_recovered_record_may_repeat_a_join_whose_cancellation_was_lost() {
 fn intents_that_become_due_at_the_end_of_a_run_are_released() {
     holds(179_911_963_110_393, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_short_lease_follows_a_corrected_clock_that_is_ahead() {
+    holds(6_694_250_437_562_357, Profile::Wide);
+}

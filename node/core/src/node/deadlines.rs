@@ -1,6 +1,6 @@
 //! What the node does once a second, and what it does at the end of every event.
 
-use quoit_ring::NodeId;
+use quoit_ring::{NodeId, WallTime};
 
 use super::{NodeCore, turn};
 use crate::admission;
@@ -119,7 +119,11 @@ impl NodeCore {
         // A lease cannot be taken back: after a restart, hybrid time continues above it. So none is taken while the
         // wall clock is wrong.
         let is_clock_right = self.cluster.clocks.problem.is_none();
-        let wanted = self.shard.clock.wanted_lease(now.wall, self.cluster.config.lease_ms);
+        // Answers carry the corrected time, and sessions send it back. A lease is renewed halfway, so it covers a small lead anyway.
+        let lease_ms = self.cluster.config.lease_ms;
+        let corrected = self.cluster.clocks.corrected.read(now.instant.0 / 1_000);
+        let wall = now.wall.max(WallTime(corrected.0.saturating_sub(lease_ms / 4)));
+        let wanted = self.shard.clock.wanted_lease(wall, lease_ms);
         if let Some(lease) = wanted
             && is_clock_right
             && self.stop_reason().is_none()

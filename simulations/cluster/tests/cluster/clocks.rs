@@ -221,6 +221,21 @@ fn a_session_with_a_time_above_the_lease_is_served_once_the_lease_is_extended() 
     world.put(node(1), table, put("k", "v")).expect("it has grown");
 }
 
+/// Answers carry the corrected time, and sessions send it back.
+#[test]
+fn the_lease_of_a_node_with_a_slow_clock_covers_the_time_of_its_own_answers() {
+    let (mut world, table) = World::with_table(8, 3, options(ConflictPolicy::Latest));
+    world.skew(node(1), -30_000);
+    world.run_ms(20_000);
+    for _ in 0..10 {
+        let mut write = world.write(node(1), table, put("k", "v"));
+        write.head.time = world.get(node(1), table, "k").expect("all are up").time;
+        let request = world.send(node(1), write);
+        world.written(request).expect("the lease is long enough");
+        world.run_ms(330);
+    }
+}
+
 #[test]
 fn a_forged_context_cannot_push_hybrid_time_into_the_far_future() {
     let (mut world, table) = World::with_table(9, 3, options(ConflictPolicy::Siblings));
