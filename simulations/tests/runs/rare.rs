@@ -152,3 +152,9 @@ fn intents_that_become_due_at_the_end_of_a_run_are_released() {
 fn a_short_lease_follows_a_corrected_clock_that_is_ahead() {
     holds(6_694_250_437_562_357, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_parked_key_that_has_lost_its_last_events_is_published() {
+    holds(6_012_388_843_904_115, Profile::Wide);
+}

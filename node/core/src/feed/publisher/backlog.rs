@@ -263,4 +263,14 @@ mod tests {
         backlog.on_read(key, TaskDone { events, ..TaskDone::default() });
         assert_eq!(backlog.sort_out(), 0);
     }
+
+    #[test]
+    fn a_parked_key_waits_for_no_event_that_its_outbox_has_lost() {
+        let ((key, events), lost) = (large(1), large(2).1[0].id);
+        let mut parked = Parked([(key.clone(), lost)].into());
+        assert!(!parked.admits(&events));
+        let done = TaskDone { events, ..TaskDone::default() };
+        parked.on_collected(&key, &done);
+        assert!(parked.has(&done.events[0]) && parked.admits(&done.events));
+    }
 }

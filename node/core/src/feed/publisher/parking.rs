@@ -49,6 +49,10 @@ impl Parked {
         if !done.events.first().map_or(done.has_more, |first| self.has(first)) {
             self.0.remove(key);
         }
+        // A read returns all parked events. If the last ones are missing, a loss has taken them, and no batch may wait for them.
+        if let Some((parked, last)) = self.0.get_mut(key).zip(done.events.last()) {
+            *parked = last.id.min(*parked);
+        }
     }
 }
 
