@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quoit_ring::{ConflictPolicy, HybridTime, TableId};
+use quoit_ring::{ConflictPolicy, HybridTime, Placement, TableId};
 use quoit_simulated_cluster::Process;
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
@@ -27,13 +27,13 @@ impl Crashes {
         process: &Process,
         durable: &BTreeMap<Bytes, Bytes>,
         is_damaged: bool,
-        policy_of: impl Fn(TableId) -> Option<ConflictPolicy>,
+        table_of: impl Fn(TableId) -> Option<(ConflictPolicy, Placement)>,
     ) {
         for (key, before) in durable {
             let key = StoredKey::from_bytes(key.clone()).expect("the store returned this key");
-            let Some(policy) = policy_of(key.table()) else { continue };
+            let Some((policy, placement)) = table_of(key.table()) else { continue };
+            let reader = process.reader(key.token()).for_placement(placement);
             // Pairs below the floor may have been garbage-collected since.
-            let reader = process.reader(key.token());
             let floor = reader.floor_at(key.bytes());
             let before =
                 codec::decode(before).expect("the store encoded it").without_collectible(floor);

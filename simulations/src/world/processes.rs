@@ -56,8 +56,11 @@ impl World {
             history.floors.retain(|vnode, _| !shard.has(*vnode, self.genesis.vnodes));
             self.checks.promises.on_disk_lost(At { node, shard });
         }
-        let policies = |table: TableId| self.tables.policy_of(table);
-        self.checks.crashes.on_start(node, process, &history.durable, history.is_damaged, policies);
+        let tables = |table: TableId| {
+            let placement = self.record.as_ref()?.table_by_id(table)?.placement();
+            Some((self.tables.policy_of(table)?, placement))
+        };
+        self.checks.crashes.on_start(node, process, &history.durable, history.is_damaged, tables);
         if !history.is_damaged {
             let now = |vnode| process.of_vnode(vnode).worker.reader.floor(vnode);
             self.checks.floors.on_start(node, &history.floors, now);

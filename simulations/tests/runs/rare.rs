@@ -158,3 +158,9 @@ fn a_short_lease_follows_a_corrected_clock_that_is_ahead() {
 fn a_parked_key_that_has_lost_its_last_events_is_published() {
     holds(6_012_388_843_904_115, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn an_absent_key_stays_absent_beside_a_table_that_is_not_refilled() {
+    holds(4_379_822_989_530_454, Profile::Wide);
+}
