@@ -164,3 +164,9 @@ fn a_parked_key_that_has_lost_its_last_events_is_published() {
 fn an_absent_key_stays_absent_beside_a_table_that_is_not_refilled() {
     holds(4_379_822_989_530_454, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_dead_datacenter_is_removed_although_one_of_two_copies_of_a_key_is_damaged() {
+    holds(5_532_615_738_501_481, Profile::Wide);
+}

@@ -4,8 +4,9 @@ use quoit_core::CoreConfig;
 use quoit_protocol::ClientResponse;
 use quoit_protocol::members::{AskMembers, ChangeMembers, Members, MembersChange};
 use quoit_ring::layout::{Staged, plan, recover};
-use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableId, TableOptions};
 
+use crate::removals::accept_losses;
 use crate::world::{Put, WEST_AND_EAST, World, named, node, options, put, values};
 
 pub fn often(config: &mut CoreConfig) {
@@ -194,5 +195,35 @@ fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
         world.put(node(left[0]), table, at_level(named(98), Level::Quorum)).expect("two of three");
         check_keys(&mut world, left, table, &keys, Level::Quorum);
         assert_eq!(world.record(node(left[0])).members.len(), 3, "the dead members are gone");
+    }
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn after_an_accepted_loss_the_living_owners_rebuild_a_damaged_key() {
+    for damaged in 0..2 {
+        let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
+        let (mut world, table) = World::placed(3, &WEST_AND_EAST, 1, often).and_table(pairs);
+        let (lost, left) = ([4, 5, 6], [1, 2, 3]);
+        let mut living = world.primaries(table, "k");
+        living.retain(|id| left.contains(&id.0));
+        world.put(node(1), table, put("k", "old")).expect("all are up");
+        world.run_ms(5_000);
+        // Comparisons meet the damage only if the digests differ.
+        world.isolate(living[damaged]);
+        world.put(living[1 - damaged], table, put("k", "v")).expect("three of four");
+        world.damage(living[damaged], table, "k");
+        // Now it refuses copies of earlier states.
+        world.restart(living[damaged], false);
+        world.recover_all();
+        lost.into_iter().for_each(|id| world.wipe(node(id)));
+        world.run_ms(5_000);
+        recover_without(&mut world, &lost, &left);
+        begin(&mut world, 1, Vec::new());
+        world.run_ms(40_000);
+        assert!(is_changing(&world, 1), "the damaged copy may have had a later state");
+        finish(&mut world, 1, |world| accept_losses(world, &left));
+        world.run_ms(10_000);
+        assert_eq!(read(&mut world, 1, table, "k", Level::Quorum), ["v"]);
     }
 }

@@ -35,7 +35,10 @@ impl RegisterOperation {
             true => rebuild_tally(routing.vnode, tally, turn.cluster),
             false => tally,
         };
-        self.has_all_replicas = tally.replica_count() == replica_count;
+        let is_accepted =
+            |record| turn.cluster.continuity.accepted_losses().has(record, routing.vnode);
+        self.has_all_replicas = tally.replica_count() == replica_count
+            || turn.cluster.consensus.current().is_some_and(is_accepted);
         let own = turn.own();
         // The owners may have changed since the last attempt. A learner is not in the old list, and coordinates no
         // round.
