@@ -182,6 +182,8 @@ struct Shared {
     /// Whether data was lost while the store was open, and the core does not have the list of distrusted virtual nodes
     /// yet.
     has_lost: AtomicBool,
+    /// See [`Reader::lease_at_loss`].
+    lease_at_loss: AtomicU64,
     /// Number of reads that found a damaged or incomplete key.
     unreadable: AtomicU64,
     /// The last damage that was found in the tables.

@@ -492,8 +492,8 @@ pub enum StorageAnswer {
     Durable {
         /// Sequence number of the last durable log record.
         sequence: u64,
-        /// `Some` if the store has lost data since this was last asked: all virtual nodes that it distrusts.
-        lost: Option<Vec<(VnodeIndex, Distrust)>>,
+        /// `Some` if the store has lost data since this was last asked: all virtual nodes that it distrusts, and its lease then.
+        lost: Option<(Vec<(VnodeIndex, Distrust)>, HybridTime)>,
     },
     /// The request was not carried out, because its `until` had passed.
     TooLate,

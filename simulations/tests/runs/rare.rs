@@ -170,3 +170,9 @@ fn an_absent_key_stays_absent_beside_a_table_that_is_not_refilled() {
 fn a_dead_datacenter_is_removed_although_one_of_two_copies_of_a_key_is_damaged() {
     holds(5_532_615_738_501_481, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_context_stays_after_a_replica_has_given_up_a_damaged_block() {
+    holds(1_716_998_640_432_613, Profile::Wide);
+}

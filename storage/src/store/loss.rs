@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use quoit_ring::{VnodeCount, VnodeIndex};
+use quoit_ring::{HybridTime, VnodeCount, VnodeIndex};
 
 use super::distrust::{Distrust, PlacementSet};
 use super::{Reader, Writer, lock};
@@ -72,6 +72,7 @@ impl Writer {
         }
         let lease = self.pending_lease();
         self.promises.on_part_lost(lease);
+        self.shared.lease_at_loss.store(lease.0, Ordering::Release);
         self.recount_due = true;
         self.has_unconfirmed_loss = true;
         self.is_losing = true;
@@ -106,6 +107,11 @@ impl Writer {
 }
 
 impl Reader {
+    /// The lease at the last loss while the store was open, or zero. The store refuses all ballots up to it.
+    pub fn lease_at_loss(&self) -> HybridTime {
+        HybridTime(self.shared.lease_at_loss.load(Ordering::Acquire))
+    }
+
     /// Returns all distrusted virtual nodes, once after each loss while the store was open; `None` otherwise.
     pub fn take_loss(&self) -> Option<Vec<(VnodeIndex, Distrust)>> {
         self.shared.has_lost.swap(false, Ordering::AcqRel).then(|| self.distrusted())

@@ -62,6 +62,7 @@ pub fn open(
     let shared = Arc::new(Shared {
         vnodes: Arc::new(Published::new(Arc::new(checkpoint.vnodes.clone()))),
         has_lost: AtomicBool::new(false),
+        lease_at_loss: AtomicU64::new(0),
         unreadable: AtomicU64::new(0),
         damage: Mutex::new(None),
         read_errors: Mutex::default(),

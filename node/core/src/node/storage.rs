@@ -323,7 +323,9 @@ impl NodeCore {
             ) => {}
             (CoreTask::Durable, StorageAnswer::Durable { sequence, lost }) => {
                 self.on_durable(sequence);
-                if let Some(distrusted) = lost {
+                if let Some((distrusted, lease)) = lost {
+                    // The store refuses all ballots up to its lease. As after a restart, hybrid time continues there, and the peers follow.
+                    self.shard.clock.observe(lease);
                     self.on_part_lost(distrusted, now, effects);
                 }
             }

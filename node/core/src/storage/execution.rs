@@ -110,7 +110,8 @@ impl StorageRequest {
             }
             Self::Figures => StorageAnswer::Figures(reader.figures()),
             Self::Durable => {
-                let lost = reader.take_loss();
+                let lost =
+                    reader.take_loss().map(|distrusted| (distrusted, reader.lease_at_loss()));
                 StorageAnswer::Durable { sequence: reader.durable_sequence(), lost }
             }
             Self::Survey { range, items_max } => {

@@ -270,3 +270,18 @@ fn replicas_never_give_up_blocks_of_one_virtual_node_together() {
         assert_eq!(values(&world.got(request).expect("all are refilled")), ["v"]);
     }
 }
+
+/// It refuses all ballots up to its lease then. If it missed states, repair would write them again, and their contexts would not fit.
+#[test]
+fn a_replica_that_has_given_up_a_block_goes_on_accepting_states() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Register));
+    world.put(node(1), table, put("lost", "v")).expect("all are up");
+    let [coordinator, _, replica] = world.coordinators(table, b"k")[..] else { panic!("N is 3") };
+    world.run_ms(100);
+    world.damage(replica, table, "lost");
+    world.give_up(replica, table, "lost");
+    world.run_ms(2_500);
+    world.put(coordinator, table, put("k", "v")).expect("all are up");
+    world.run_ms(100);
+    assert_eq!(world.stored(replica, table, "k"), world.stored(coordinator, table, "k"));
+}
