@@ -176,3 +176,9 @@ fn a_dead_datacenter_is_removed_although_one_of_two_copies_of_a_key_is_damaged()
 fn a_context_stays_after_a_replica_has_given_up_a_damaged_block() {
     holds(1_716_998_640_432_613, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_loss_that_is_accepted_for_another_table_may_end_a_restore() {
+    holds(363_449_329_960_144, Profile::Wide);
+}

@@ -26,8 +26,8 @@ use quoit_storage::version::{Actor, Dot};
 use super::{Outcome, Program};
 use crate::decisions::Line;
 use crate::plan::transactions::clock_error_ms;
-use crate::world::World;
 use crate::world::tracking::stored_key;
+use crate::world::{World, recovery};
 
 pub(super) const TABLE: &str = "bank";
 const DAY: &str = "day";
@@ -94,16 +94,14 @@ pub(super) async fn run(program: &Program) -> Outcome {
         };
         let ended = program.insist(wait).await?;
         let table = program.insist(async || Ok(client.table(&name).await?)).await?;
-        let (id, at) = (
-            table.definition().id,
-            table.definition().restore.as_ref().ok_or("it is no restore")?.at,
-        );
-        if !link
-            .look(move |world, _| {
-                world.tables.number_of(id).is_some_and(|it| world.is_unharmed(it))
-            })
-            .await
-        {
+        let id = table.definition().id;
+        let restore = table.definition().restore.as_ref().ok_or("it is no restore")?;
+        let (at, history, has_failed) = (restore.at, restore.history, ended.is_err());
+        let is_judged = move |world: &World, _: &_| {
+            world.tables.number_of(id).is_some_and(|it| world.is_unharmed(it))
+                && !(has_failed && is_interrupted(world, history))
+        };
+        if !link.look(is_judged).await {
             continue;
         }
         ended?;
@@ -211,6 +209,12 @@ fn restores_since(
     let tables = world.newest_record().tables.iter();
     let later = tables.filter(|it| it.restore.as_ref().is_some_and(|it| it.began > made));
     Some(later.map(|it| it.id).collect())
+}
+
+/// Whether a loss has ended this history. An operator accepts a loss for all tables with the same replicas, also for intact ones.
+fn is_interrupted(world: &World, history: TableId) -> bool {
+    let record = world.newest_record();
+    (world.ledger.has_loss || recovery::count(record) > 0) && record.has_dropped(history)
 }
 
 fn line<'a>(world: &'a World, table: TableId, key: &'static str) -> Option<&'a Line> {
