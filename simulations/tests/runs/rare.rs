@@ -182,3 +182,9 @@ fn a_context_stays_after_a_replica_has_given_up_a_damaged_block() {
 fn a_loss_that_is_accepted_for_another_table_may_end_a_restore() {
     holds(363_449_329_960_144, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_last_replica_of_a_bucket_counts_after_a_power_failure() {
+    holds(6_078_289_225_690_950, Profile::Wide);
+}

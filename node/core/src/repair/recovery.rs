@@ -33,9 +33,9 @@
 //! - **After a power failure** with `durability = "periodic"`, only the writes since the last sync are lost, and the
 //!   operator has accepted this risk. The replica counts once it has merged all others that can be reached, even if
 //!   these distrust their own data. Together they must be a majority. So the cluster recovers by itself after all
-//!   replicas have lost power. `register` tables are always synced, so a placement without other tables needs no merges.
-//!   A key that is damaged at another replica can be rebuilt only once this one counts. So after a while, the merge of
-//!   all other keys is enough.
+//!   replicas have lost power. `register` tables, buckets and volumes are always synced, so a placement without other
+//!   tables needs no merges. A key that is damaged at another replica can be rebuilt only once this one counts. So
+//!   after a while, the merge of all other keys is enough.
 //! - **If the others have lost the data as well**, an operator has to accept the loss ([`Recovery::accept_loss`]).
 //! - **While members change** (see `membership`), four rules are added:
 //!   - Only owners are refilled. The store also distrusts what a learner or a former owner holds, and must not trust it
@@ -67,6 +67,7 @@ use quoit_storage::store::{Distrust, PlacementSet};
 use self::marking::Marking;
 pub(crate) use self::required_merges::RequiredMerges;
 use super::anti_entropy::Merged;
+use crate::shard::synced_tables::is_synced;
 use crate::time::Instant;
 
 /// Maximum number of virtual nodes that the store is asked to trust at a time.
@@ -176,9 +177,11 @@ impl Replica<'_> {
         self.record.primaries(self.vnode, self.placement).filter(move |node| *node != self.own)
     }
 
-    fn has_only_registers(self) -> bool {
+    fn has_only_synced_tables(self) -> bool {
         let mut tables = self.record.tables.iter().filter(|it| it.placement() == self.placement);
-        tables.all(|table| table.options.policy == ConflictPolicy::Register)
+        tables.all(|it| {
+            it.options.policy == ConflictPolicy::Register || is_synced(self.record, it.id)
+        })
     }
 
     /// Whether a list has a merge of a peer into this replica.
@@ -404,7 +407,7 @@ impl Recovery {
                 let replica = Replica { record, vnode: *vnode, placement, own };
                 self.has_only_new_tables(record, *vnode, placement)
                     || match self.power_failed {
-                        Some(_) if replica.has_only_registers() => true,
+                        Some(_) if replica.has_only_synced_tables() => true,
                         Some(started) => self.has_merged_reachable(replica, started, now),
                         None => self.has_merged_enough(replica, required, after_all),
                     }

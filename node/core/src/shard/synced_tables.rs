@@ -3,10 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use quoit_ring::{Companion, Epoch, TableId};
+use quoit_ring::{ClusterRecord, Companion, Epoch, TableId};
 
 use crate::event::{CoreTask, StorageRequest};
 use crate::turn::Turn;
+
+/// Whether a table is one of these.
+pub(crate) fn is_synced(record: &ClusterRecord, table: TableId) -> bool {
+    record.companion(table).is_some_and(|(_, companion)| companion >= Companion::Chunks)
+}
 
 /// The tables that the store was told to sync.
 #[derive(Default)]
@@ -22,10 +27,8 @@ impl SyncedTables {
         let record = turn.cluster.consensus.current();
         let Some(record) = record.filter(|record| self.epoch != Some(record.epoch)) else { return };
         self.epoch = Some(record.epoch);
-        let companions = record.tables.iter().flat_map(|owner| {
-            owner.companions().filter(|it| *it >= Companion::Chunks).map(|it| it.of(owner.id))
-        });
-        let tables = BTreeSet::from_iter(companions);
+        let ids = record.tables.iter().map(|table| table.id);
+        let tables = BTreeSet::from_iter(ids.filter(|id| is_synced(record, *id)));
         if tables != self.tables {
             self.tables = tables.clone();
             let request = StorageRequest::SyncTables(tables);

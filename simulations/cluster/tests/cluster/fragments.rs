@@ -159,6 +159,24 @@ fn a_power_failure_takes_no_fragment() {
     world.end();
 }
 
+#[test]
+fn after_a_power_failure_the_replicas_of_a_bucket_count_without_the_others() {
+    let mut world = World::sized(6, 6, 8, often);
+    for id in world.ids() {
+        world.crash(id, false);
+        world.machine_mut(id).layout.store.durability = Durability::Periodic;
+        world.start(id);
+    }
+    with_fragments(&mut world);
+    let [alone, one, other] = world.primaries(world.record(node(1)).tables[0].id, KEY)[..] else {
+        panic!("N is 3")
+    };
+    [alone, one, other].into_iter().for_each(|id| world.crash(id, true));
+    world.start(alone);
+    world.run_ms(20_000);
+    assert_eq!(world.core(alone).recovering().1, 0, "manifests and chunks are always synced");
+}
+
 /// A member that has no seat in the virtual node of [`KEY`].
 fn outsider(world: &World) -> NodeId {
     let (record, vnode) = (world.record(node(1)), world.vnode_of(KEY));
