@@ -122,6 +122,8 @@ impl NodeCore {
         // Answers carry the corrected time, and sessions send it back. A lease is renewed halfway, so it covers a small lead anyway.
         let lease_ms = self.cluster.config.lease_ms;
         let corrected = self.cluster.clocks.corrected.read(now.instant.0 / 1_000);
+        // The corrected clock also follows nodes that are down, whose clocks may have been wrong.
+        let corrected = corrected.min(self.cluster.time_bound(now).wall());
         let wall = now.wall.max(WallTime(corrected.0.saturating_sub(lease_ms / 4)));
         let wanted = self.shard.clock.wanted_lease(wall, lease_ms);
         if let Some(lease) = wanted

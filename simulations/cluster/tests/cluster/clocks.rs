@@ -153,6 +153,24 @@ fn a_start_with_a_clock_that_is_ahead_has_no_lasting_effect() {
     world.end();
 }
 
+/// The corrected clock still counts the reading of the first node when the second one goes wrong.
+#[test]
+fn two_clocks_that_are_ahead_in_turn_do_not_move_the_lease_of_a_right_one() {
+    let (mut world, table) = World::with_table(10, 3, options(ConflictPolicy::Register));
+    world.skew(node(2), 7_200_000);
+    world.run_ms(3_000);
+    world.crash(node(2), false);
+    world.skew(node(3), 7_200_000);
+    world.run_ms(3_000);
+    world.ids().into_iter().for_each(|id| world.crash(id, false));
+    world.wipe(node(3));
+    world.skew(node(2), 0);
+    [1, 2].map(node).into_iter().for_each(|id| world.start(id));
+    world.run_ms(15_000);
+    let written = world.put(node(1), table, put("k", "v")).expect("two replicas take part");
+    assert!(written.dot.1 < HybridTime::at(WallTime(1_700_000_000_000 + 600_000)), "{written:?}");
+}
+
 #[test]
 fn two_nodes_that_start_after_a_long_time_trust_their_clocks_in_the_end() {
     let (mut world, table) = World::with_table(10, 3, options(ConflictPolicy::Latest));
