@@ -208,8 +208,8 @@ pub fn known(
         let mut own = false;
         for (_, row) in gathered.rows.iter().filter(|(of, _)| *of == index) {
             let mut known = row.known.clone();
-            // Only replicas of the virtual node have a floor for it.
-            if !is_primary {
+            // Only replicas of the virtual node have a floor for it, and it says nothing about what they have lost.
+            if !is_primary || (row.is_before_loss && !source.frozen.is_trusted(vnode, placement)) {
                 known.until = HybridTime::ZERO;
             }
             own |= row.is_own;

@@ -63,6 +63,9 @@ pub struct FrozenRow {
     pub known: Known,
     /// Whether the stored bytes are damaged. Then `known` is empty.
     pub is_damaged: bool,
+    /// Whether the row is older than the node's last loss. Then `known.until` holds only if the key's table [is
+    /// trusted](Frozen::is_trusted): the row's label may be a former placement.
+    pub is_before_loss: bool,
     /// Whether the node held the key as a primary, not as a fallback.
     pub is_own: bool,
     /// The out-of-line values of the set, if the row itself contains them. Otherwise see [`Frozen::value`].
@@ -265,7 +268,15 @@ impl Frozen {
         });
         let until = complete.map_or(HybridTime::ZERO, |vnodes| vnodes.floor_of(key.token()));
         let known = Known { set, until };
-        FrozenRow { key, known, is_damaged: false, is_own: true, values: Vec::new() }
+        let is_before_loss = complete.is_some_and(|vnodes| standing.era < vnodes.era());
+        FrozenRow {
+            key,
+            known,
+            is_damaged: false,
+            is_before_loss,
+            is_own: true,
+            values: Vec::new(),
+        }
     }
 }
 
@@ -274,12 +285,12 @@ fn stand_in_row(key: StoredKey, record: Bytes) -> FrozenRow {
         return damaged_row(key, false);
     };
     let known = Known { set, until: HybridTime::ZERO };
-    FrozenRow { key, known, is_damaged: false, is_own: false, values }
+    FrozenRow { key, known, is_damaged: false, is_before_loss: false, is_own: false, values }
 }
 
 fn damaged_row(key: StoredKey, is_own: bool) -> FrozenRow {
     let known = Known::default();
-    FrozenRow { key, known, is_damaged: true, is_own, values: Vec::new() }
+    FrozenRow { key, known, is_damaged: true, is_before_loss: false, is_own, values: Vec::new() }
 }
 
 /// The smallest possible key after this one.

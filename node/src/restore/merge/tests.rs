@@ -139,6 +139,19 @@ fn merged(sources: &[Source], now_ms: u64) -> (BTreeMap<String, Vec<String>>, Me
 }
 
 #[test]
+fn a_key_with_a_former_label_is_complete_only_if_its_table_is_trusted() {
+    let (mut one, mut two) = (Node::new(1), Node::new(2));
+    one.write(Mutation { placement: Placement::new(3), ..write("k", 1, Some("a"), &[], 0) });
+    two.write(write("k", 2, Some("b"), &[], 0));
+    let (writer, vnode) = (&mut one.opened.writer, record().vnodes.vnode_of(stored("k").token()));
+    writer.raise_floor(vnode, HybridTime::at(WallTime(1 << 30)));
+    writer.begin_era();
+    writer.trust_except(vnode, Placement::new(2).into());
+    writer.commit().unwrap();
+    assert_eq!(merged(&[one.freeze(), two.freeze()], 0).0["k"], ["a", "b"]);
+}
+
+#[test]
 fn folders_are_merged_as_replicas_merge() {
     let (mut one, mut two) = (Node::new(1), Node::new(2));
     // Keys with concurrent writes, with a value that was replaced or deleted on one node, that expires, or that a

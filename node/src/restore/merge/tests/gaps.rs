@@ -143,6 +143,7 @@ fn a_key_whose_rows_are_all_damaged_is_lost_and_not_deleted() {
         key: key.clone(),
         known: Known::default(),
         is_damaged: true,
+        is_before_loss: false,
         is_own: true,
         values: Vec::new(),
     };
