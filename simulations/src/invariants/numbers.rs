@@ -27,6 +27,8 @@ pub(crate) struct FeedLane {
 pub(crate) struct Numbers {
     pub(crate) verdict: Verdict,
     lanes: BTreeMap<FeedLane, BTreeMap<u64, FeedEvent>>,
+    /// The first number of each lane's latest batch. All earlier batches were stored before it was made.
+    latest_batches: BTreeMap<FeedLane, u64>,
     /// The least number at which a reader was told that a lane has ended, and whether no event may follow.
     ends: BTreeMap<FeedLane, (u64, bool)>,
 }
@@ -86,6 +88,17 @@ impl Numbers {
             from <= next && (from..next).filter(is_due).eq(numbers.iter().copied()),
             || format!("a reader of {lane:?} goes from {from} to {next}, and gets {numbers:?}"),
         );
+    }
+
+    /// Notes that a lane has a batch which begins with this number.
+    pub(crate) fn on_batch(&mut self, lane: FeedLane, first: u64) {
+        let latest = self.latest_batches.entry(lane).or_default();
+        *latest = first.max(*latest);
+    }
+
+    /// The number after the events of a lane that are certainly in stored batches.
+    pub(crate) fn stored_end(&self, lane: FeedLane) -> u64 {
+        self.latest_batches.get(&lane).copied().unwrap_or(1)
     }
 
     /// The number after the greatest one that a lane has given to an event.

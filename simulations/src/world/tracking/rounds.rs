@@ -204,6 +204,7 @@ impl World {
         // A loss ends the feed before a lane can give its numbers again.
         if !self.expects_loss() {
             self.checks.numbers.on_events(lane, (batch.first..).zip(&batch.events), source);
+            self.checks.numbers.on_batch(lane, batch.first);
         }
     }
 }

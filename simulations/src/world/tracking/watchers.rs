@@ -79,8 +79,10 @@ impl World {
             };
             link.tell(move |world, _| {
                 // A value may have expired since the node has answered. The next try gets its event.
-                let is_behind =
-                    next < world.checks.numbers.end(lane) && !world.is_interrupted(lane);
+                let is_behind = match world.is_interrupted(lane) {
+                    true => next < world.checks.numbers.stored_end(lane),
+                    false => next < world.checks.numbers.end(lane),
+                };
                 world.tracking.failure = error.or(is_behind.then(|| format!("it ends at {next}")));
             });
         });
@@ -131,7 +133,7 @@ impl World {
                 && values.all(|it| it.checksum == value_checksum(token, &it.value))
         };
         let is_answered = matches!(page.outcome, LaneOutcome::Open | LaneOutcome::Ended);
-        let is_placed = (is_answered && begins_right) || is_interrupted;
+        let is_placed = (is_answered && begins_right) || (is_interrupted && page.events.is_empty());
         numbers.verdict.expect(is_placed && page.events.iter().all(is_intact), || {
             format!("{:.2000}", format!("{read:?} gets {page:?}"))
         });
