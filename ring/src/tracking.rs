@@ -96,7 +96,7 @@ pub struct Feed {
     pub began: WallTime,
     /// When the feed became [`Phase::Ended`]. An interrupted feed gets this time a moment after its end.
     pub ended: Option<WallTime>,
-    /// Whether a loss of data has ended the feed. Then any of its events may be missing.
+    /// Whether a loss of data has ended the feed, or came after its end. Then any of its events may be missing.
     pub is_interrupted: bool,
     /// A text that only an endpoint reads, such as the view type of a DynamoDB stream.
     pub label: String,

@@ -307,14 +307,9 @@ impl Membership {
         self.transfers.take_merged()
     }
 
-    /// Returns the placements in which moves have given up damaged keys since the last call.
-    pub(crate) fn take_given_up(&mut self) -> BTreeSet<Placement> {
-        std::mem::take(&mut self.transfers.given_up)
-    }
-
-    /// Whether [`Self::take_merged`] or [`Self::take_given_up`] would return anything.
-    pub(crate) fn has_results(&self) -> bool {
-        self.transfers.has_merged() || !self.transfers.given_up.is_empty()
+    /// Whether [`Self::take_merged`] would return anything.
+    pub(crate) fn has_merged(&self) -> bool {
+        self.transfers.has_merged()
     }
 
     /// What this node has copied for moves, at the time of the last look.

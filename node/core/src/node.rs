@@ -253,9 +253,10 @@ impl NodeCore {
         // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
         // messages to this node itself, which `finish_event` delivers.
         self.follow_unsaved_records(now, effects);
-        if self.shard.anti_entropy.has_merged() || self.shard.membership.has_results() {
+        if self.shard.anti_entropy.has_merged() || self.shard.membership.has_merged() {
             self.on_vnodes_merged(now);
         }
+        self.note_given_up(now);
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
         self.advance_sweeps(now, effects);
@@ -277,7 +278,6 @@ impl NodeCore {
                 self.shard.anti_entropy.note_compared(merged);
             }
         }
-        self.note_given_up(now);
     }
 
     /// For each other replica of a virtual node, for tables with this N: the start of the last exchange that has made

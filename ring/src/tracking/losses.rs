@@ -13,14 +13,20 @@ use super::{History, Phase, Tracking, TrackingStep, draw_id};
 use crate::{ClusterRecord, Epoch, Table, TableId, VnodeIndex};
 
 impl Tracking {
-    /// Whether the feed or an index has begun to get events, so that a loss of data must interrupt it.
+    /// Whether the feed or an index has begun to get events.
     pub fn is_publishing(&self) -> bool {
         self.phases().any(|phase| phase != Phase::Preparing)
     }
 
-    /// Ends the feed, and begins the history and all indexes again.
+    /// Whether a loss of data must interrupt the table. A feed that was turned off counts, because it can still be read.
+    pub fn relies_on_events(&self) -> bool {
+        self.is_publishing()
+            || self.feeds.iter().any(|feed| feed.phase == Phase::Ended && !feed.is_interrupted)
+    }
+
+    /// Ends the feeds, and begins the history and all indexes again.
     pub(super) fn interrupt(&mut self, epoch: Epoch, next_id: &mut TableId) {
-        if let Some(feed) = self.feeds.last_mut().filter(|feed| feed.phase != Phase::Ended) {
+        for feed in &mut self.feeds {
             (feed.phase, feed.is_interrupted) = (Phase::Ended, true);
             feed.last.get_or_insert(Epoch(epoch.0.saturating_sub(1)));
         }
@@ -48,7 +54,8 @@ impl ClusterRecord {
                 2 * it.old.iter().filter(|it| before.is_dead(**it)).count() > it.old.len()
             })
         };
-        for table in before.tables.iter().filter(|table| table.is_tracked()).filter(has_lost) {
+        for table in before.tables.iter().filter(|table| table.tracking.is_some()).filter(has_lost)
+        {
             self.take_tracking_step(table.id, &TrackingStep::Interrupt);
         }
     }

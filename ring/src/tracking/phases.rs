@@ -157,7 +157,7 @@ impl ClusterRecord {
         match step {
             TrackingStep::Swept { .. } => tracking.on_swept(step, self.epoch),
             TrackingStep::Age(now) => tracking.age(*now, &mut self.table_id_next),
-            TrackingStep::Interrupt if tracking.is_publishing() => {
+            TrackingStep::Interrupt if tracking.relies_on_events() => {
                 tracking.interrupt(self.epoch, &mut self.table_id_next);
             }
             TrackingStep::Interrupt => {}

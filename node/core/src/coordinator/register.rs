@@ -132,8 +132,7 @@ pub(crate) struct RegisterOperation {
     ballot: Dot,
     /// The answers to the present step.
     tally: Tally,
-    /// Whether `tally` has all replicas that count. A rebuild may leave out members that were declared dead. These count until an
-    /// operator has accepted the loss.
+    /// Whether `tally` has all replicas of the key. A rebuild may leave out members that were declared dead.
     has_all_replicas: bool,
     step: Step,
     /// When the round goes on even if no answer comes: a pause has ended, or replicas have not answered although

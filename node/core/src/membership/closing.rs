@@ -335,7 +335,8 @@ impl Progress {
 /// instead. Their promises meet every majority that has accepted a state, unless the dead owners are a majority alone:
 /// the operator has given up what only these had. So the round writes the latest state again, under a ballot that no
 /// promise forbids. Clients see this state only once a true majority holds it. If the removal is cancelled, later
-/// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended.
+/// states that only the dead owners had stay lost, as in the virtual nodes whose removal has ended. An owner whose copy is
+/// damaged promises nothing: then the round waits until the operator has accepted the loss.
 pub(crate) fn rebuild_tally(vnode: VnodeIndex, usual: Tally, cluster: &Cluster) -> Tally {
     let record = cluster.consensus.current();
     let Some(record) =

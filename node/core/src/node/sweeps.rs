@@ -38,7 +38,8 @@ impl NodeCore {
         }
         let given_up = std::mem::take(&mut self.shard.given_up);
         let tables = self.cluster.consensus.current().into_iter().flat_map(|record| &record.tables);
-        for table in tables.filter(|it| is_publishing(it) && given_up.contains(&it.placement())) {
+        for table in tables.filter(|it| relies_on_events(it) && given_up.contains(&it.placement()))
+        {
             steps.push((table.id, TrackingStep::Interrupt));
             self.shard.given_up.insert(table.placement());
         }
@@ -48,9 +49,9 @@ impl NodeCore {
     /// Has the tracked tables interrupted in which moves have given up damaged keys. That comes before the end of these moves, because
     /// a node proposes its steps before its changes of owners.
     pub(super) fn note_given_up(&mut self, now: Now) {
-        for placement in self.shard.membership.take_given_up() {
+        while let Some(placement) = self.shard.pending.rebuilds.given_up.pop_first() {
             // A feed that is turned on later has lost nothing.
-            if self.record().is_some_and(|record| record.tables.iter().any(is_publishing)) {
+            if self.record().is_some_and(|record| record.tables.iter().any(relies_on_events)) {
                 self.shard.given_up.insert(placement);
                 self.wake_sweeps(now);
             }
@@ -162,7 +163,7 @@ impl NodeCore {
         record
             .tables
             .iter()
-            .filter(|it| is_publishing(it))
+            .filter(|it| relies_on_events(it))
             .filter(is_lost)
             .map(|table| table.id)
             .collect()
@@ -183,6 +184,6 @@ impl NodeCore {
     }
 }
 
-fn is_publishing(table: &Table) -> bool {
-    table.tracking.as_ref().is_some_and(|tracking| tracking.is_publishing())
+fn relies_on_events(table: &Table) -> bool {
+    table.tracking.as_ref().is_some_and(|tracking| tracking.relies_on_events())
 }

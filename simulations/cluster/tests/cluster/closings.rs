@@ -201,20 +201,23 @@ fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn after_an_accepted_loss_the_living_owners_rebuild_a_damaged_key() {
-    for damaged in 0..2 {
-        let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
-        let (mut world, table) = World::placed(3, &WEST_AND_EAST, 1, often).and_table(pairs);
+    for (replication, intact) in [(2, 0), (2, 1), (3, 2)] {
+        let options = TableOptions { replication, ..options(ConflictPolicy::Register) };
+        let (mut world, table) = World::placed(3, &WEST_AND_EAST, 1, often).and_table(options);
         let (lost, left) = ([4, 5, 6], [1, 2, 3]);
-        let mut living = world.primaries(table, "k");
-        living.retain(|id| left.contains(&id.0));
+        let mut damaged = world.primaries(table, "k");
+        damaged.retain(|id| left.contains(&id.0));
+        let intact = damaged.remove(intact);
         world.put(node(1), table, put("k", "old")).expect("all are up");
         world.run_ms(5_000);
         // Comparisons meet the damage only if the digests differ.
-        world.isolate(living[damaged]);
-        world.put(living[1 - damaged], table, put("k", "v")).expect("three of four");
-        world.damage(living[damaged], table, "k");
-        // Now it refuses copies of earlier states.
-        world.restart(living[damaged], false);
+        damaged.iter().for_each(|id| world.isolate(*id));
+        world.put(intact, table, put("k", "v")).expect("a majority is left");
+        for id in damaged {
+            world.damage(id, table, "k");
+            // Now it refuses copies of earlier states.
+            world.restart(id, false);
+        }
         world.recover_all();
         lost.into_iter().for_each(|id| world.wipe(node(id)));
         world.run_ms(5_000);

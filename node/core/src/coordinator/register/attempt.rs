@@ -35,10 +35,7 @@ impl RegisterOperation {
             true => rebuild_tally(routing.vnode, tally, turn.cluster),
             false => tally,
         };
-        let is_accepted =
-            |record| turn.cluster.continuity.accepted_losses().has(record, routing.vnode);
-        self.has_all_replicas = tally.replica_count() == replica_count
-            || turn.cluster.consensus.current().is_some_and(is_accepted);
+        self.has_all_replicas = tally.replica_count() == replica_count;
         let own = turn.own();
         // The owners may have changed since the last attempt. A learner is not in the old list, and coordinates no
         // round.
@@ -167,10 +164,10 @@ impl RegisterOperation {
             Step::Promises | Step::Acceptance if self.tally.can_be_reached() => Progress::Continue,
             // No majority can promise any more. But a rebuild needs only half of the replicas, so the round goes on
             // with the promises that it has, or waits for those that may still come.
-            Step::Promises if self.can_rebuild_from(self.promised()) => {
+            Step::Promises if self.can_rebuild_from(self.promised(), turn) => {
                 self.rebuild_from_promised(turn, lent)
             }
-            Step::Promises if self.can_rebuild_from(self.promising()) => Progress::Continue,
+            Step::Promises if self.can_rebuild_from(self.promising(), turn) => Progress::Continue,
             Step::Promises | Step::Acceptance => self.repeat(turn, lent),
         }
     }

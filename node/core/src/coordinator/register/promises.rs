@@ -152,16 +152,28 @@ impl RegisterOperation {
     /// Whether this round is a rebuild that can succeed with the promises of these replicas, because those that have lost
     /// the key accept a new state. Every majority must contain one of the promises: then they bring every state that a
     /// majority has accepted, and no lower ballot reaches a majority any more.
-    pub(super) fn can_rebuild_from(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> bool {
-        if self.incomplete.is_empty() || !self.is_rebuild() || !self.has_all_replicas {
+    ///
+    /// Without the dead replicas, the latest state may be lost. Once an operator has accepted that, any promise will do.
+    pub(super) fn can_rebuild_from(
+        &self,
+        mut nodes: impl Iterator<Item = NodeId> + Clone,
+        turn: &Turn<'_>,
+    ) -> bool {
+        let accepting = nodes.clone().chain(self.incomplete.iter().copied());
+        if self.incomplete.is_empty() || !self.is_rebuild() || !self.tally.can_reach(accepting) {
             return false;
+        }
+        if !self.has_all_replicas {
+            let is_accepted =
+                |record| turn.cluster.continuity.accepted_losses().has(record, self.routing.vnode);
+            return nodes.next().is_some()
+                && turn.cluster.consensus.current().is_some_and(is_accepted);
         }
         let meets_majorities = |list: Vec<NodeId>| {
             2 * nodes.clone().filter(|node| list.contains(node)).count() >= list.len()
         };
         meets_majorities(self.tally.old_list().collect())
             && meets_majorities(self.tally.new_list().collect())
-            && self.tally.can_reach(nodes.clone().chain(self.incomplete.iter().copied()))
     }
 
     /// Goes on with a rebuild that has fewer promises than a majority. Requests that may change the key are refused, and
@@ -172,6 +184,9 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
+        if !self.has_all_replicas {
+            turn.outbox.give_up(self.routing.placement);
+        }
         let failure =
             too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false, turn.cluster);
         for waiting in self.requests.extract_if(.., |waiting| waiting.request.task.may_change()) {

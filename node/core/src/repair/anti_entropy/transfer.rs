@@ -17,7 +17,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::members::CopyingStatus;
 use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, Placement, VnodeIndex};
@@ -112,8 +112,6 @@ pub(crate) struct Transfers {
     /// Reports that [`Transfers::take_ended`] has not returned yet.
     ended: Vec<Ended>,
     copied: Copied,
-    /// The placements in which transfers go on without damaged keys, because an operator has accepted their loss. The node takes them.
-    pub(crate) given_up: BTreeSet<Placement>,
 }
 
 struct Transfer {
@@ -453,8 +451,9 @@ impl Transfers {
         };
         let saving = saving_of(record, turn);
         let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal, saving })?;
-        self.given_up
-            .extend((job.is_damage_accepted && job.has_seen_damage).then_some(id.placement));
+        if job.is_damage_accepted && job.has_seen_damage {
+            turn.outbox.give_up(id.placement);
+        }
         let unknown = std::mem::take(&mut job.unknown);
         if transfer.purpose == Purpose::Close {
             // Both are replicas, so a read with a rebuild repairs the key. The next comparison finds it equal.

@@ -185,7 +185,9 @@ impl Transfers {
                 _ => {
                     let is_given_up = refusal == Refusal::Unreadable
                         && self.running.get(&id).is_some_and(|it| it.is_damage_accepted(id, turn));
-                    self.given_up.extend(is_given_up.then_some(id.placement));
+                    if is_given_up {
+                        turn.outbox.give_up(id.placement);
+                    }
                     self.end_set(id, is_given_up, turn, pacing);
                     Ok(())
                 }

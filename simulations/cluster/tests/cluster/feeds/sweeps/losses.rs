@@ -3,7 +3,7 @@
 use quoit_protocol::feed::lane_partition;
 use quoit_ring::layout::Staged;
 use quoit_ring::tracking::{Lane, Phase, Tracking, TrackingChange};
-use quoit_ring::{ConflictPolicy, NodeId, TableOptions};
+use quoit_ring::{ConflictPolicy, Level, NodeId, TableOptions};
 
 use super::{
     Tracked, check_indexes, document, feed, finish_sweeps, index, phases, problems, progress,
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::closings::{begin, finish, often, recover_without};
 use crate::removals::{accept_losses, single};
-use crate::world::{Put, World, key, named, node, options, put};
+use crate::world::{Put, WEST_AND_EAST, World, key, named, node, options, put};
 
 /// Gives the table documents, a feed and an index. Returns the feed and the index.
 fn track_documents(it: &mut Tracked) -> Tracking {
@@ -140,6 +140,55 @@ fn a_move_that_gives_up_a_damaged_key_interrupts_its_table() {
     assert_eq!(it.tracking(), before);
     finish(&mut it.world, 1, |world| accept_losses(world, &[1, 2]));
     check_interrupted(&mut it, &before);
+}
+
+/// Half of the replicas are dead, and the voters are not. Only the damaged replica had the latest state besides them.
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
+    for damaged in 0..2 {
+        let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
+        let mut it = untracked(World::placed(3, &WEST_AND_EAST, 1, often), pairs);
+        let before = track_documents(&mut it);
+        let (world, lost, left) = (&mut it.world, [4, 5, 6].map(node), [1, 2, 3]);
+        let mut living = world.primaries(it.table, named(0));
+        living.retain(|id| !lost.contains(id));
+        world.isolate(living[1 - damaged]);
+        world.put(living[damaged], it.table, document(named(0), "later")).expect("three of four");
+        world.damage(living[damaged], it.table, named(0));
+        world.restart(living[damaged], false);
+        world.recover_all();
+        lost.into_iter().for_each(|id| world.wipe(id));
+        world.run_ms(5_000);
+        begin(world, 1, lost.map(Staged::Remove).to_vec());
+        world.run_ms(20_000);
+        accept_losses(world, &left);
+        // The refusal leads to a rebuild, which ends before the next comparison.
+        for id in living {
+            world.send_get(id, it.table, named(0), Level::One);
+        }
+        finish(world, 1, |_| {});
+        check_interrupted(&mut it, &before);
+    }
+}
+
+#[test]
+fn an_accepted_loss_interrupts_a_feed_that_was_turned_off() {
+    let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
+    let mut it = untracked(World::with(1, 3, often), lonely);
+    track(&mut it, node(1), feed(1));
+    finish_sweeps(&mut it);
+    write_documents(&mut it, 3);
+    track(&mut it, node(1), TrackingChange::DisableFeed);
+    finish_sweeps(&mut it);
+    let lost = it.first_coordinator(&lane_partition(it.table, Lane(0)));
+    it.world.wipe(lost);
+    it.world.start(lost);
+    it.world.run_ms(5_000);
+    accept_losses(&mut it.world, &[lost.0]);
+    it.world.run_until("the replica counts", |world| world.core(lost).recovering().1 == 0);
+    it.world.run_ms(100);
+    assert!(it.tracking().feeds[0].is_interrupted, "readers would take its lane for empty");
 }
 
 #[test]
