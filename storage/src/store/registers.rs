@@ -138,11 +138,9 @@ impl Writer {
     /// With `only`, the node is no replica of this table alone.
     pub fn forget_promises(&mut self, vnodes: &BTreeSet<VnodeIndex>, only: Option<TableId>) {
         let count = self.options.vnodes;
-        if only.is_none() {
-            // After a power failure, the lease stands for the promises of all keys, as in a trusted virtual node.
-            self.vnodes.forget_power_failure(vnodes);
-            self.batch.vnodes.iter_mut().for_each(|pending| pending.forget_power_failure(vnodes));
-        }
+        // After a power failure, the lease stands for the promises of all keys, as in a trusted virtual node.
+        self.vnodes.forget_power_failure(vnodes, only);
+        self.batch.vnodes.iter_mut().for_each(|pending| pending.forget_power_failure(vnodes, only));
         self.promises.forget(|key| {
             vnodes.contains(&count.vnode_of(key.token())) && only.is_none_or(|it| it == key.table())
         });

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, Placement, Token, VnodeCount, VnodeIndex};
+use quoit_ring::{HybridTime, Placement, TableId, Token, VnodeCount, VnodeIndex};
 
 use super::distrust::{Distrust, PlacementSet};
 use super::lost_keys::{KeyRanges, LostKeys, UNREPLICATED};
@@ -45,8 +45,8 @@ pub(super) struct Vnodes {
     /// have lost any key.
     lost_keys: LostKeys,
     /// Virtual nodes that are distrusted only because of a power failure. Kept in memory only: each start finds them
-    /// anew (see [`super::runs`]).
-    lost_power: BTreeSet<VnodeIndex>,
+    /// anew (see [`super::runs`]). Each has the tables for which that is not so, because this node only learns them there.
+    lost_power: BTreeMap<VnodeIndex, BTreeSet<TableId>>,
     /// The floor of each virtual node; empty if all floors are zero.
     floors: Vec<HybridTime>,
 }
@@ -60,7 +60,7 @@ impl Vnodes {
             distrusted: Vec::new(),
             partly: BTreeMap::new(),
             lost_keys: LostKeys::default(),
-            lost_power: BTreeSet::new(),
+            lost_power: BTreeMap::new(),
             floors: Vec::new(),
         }
     }
@@ -120,18 +120,29 @@ impl Vnodes {
     /// Notes that a power failure is the only reason for the distrust of the virtual nodes that this node `owns`.
     pub(super) fn on_power_failure(&mut self, owns: impl Fn(VnodeIndex) -> bool) {
         let distrusted = self.distrusted().map(|(vnode, _)| vnode);
-        self.lost_power = distrusted.filter(|vnode| owns(*vnode)).collect();
+        self.lost_power =
+            distrusted.filter(|vnode| owns(*vnode)).map(|vnode| (vnode, BTreeSet::new())).collect();
     }
 
-    /// Notes that this node lacks more of some virtual nodes than a power failure has taken, because it is no owner of them.
-    pub(super) fn forget_power_failure(&mut self, vnodes: &BTreeSet<VnodeIndex>) {
-        self.lost_power.retain(|vnode| !vnodes.contains(vnode));
+    /// Notes that this node lacks more of some virtual nodes than a power failure has taken, because it is no replica there: of any
+    /// table, or of `only` one.
+    pub(super) fn forget_power_failure(
+        &mut self,
+        vnodes: &BTreeSet<VnodeIndex>,
+        only: Option<TableId>,
+    ) {
+        self.lost_power.retain(|vnode, learned| {
+            learned.extend(only.filter(|_| vnodes.contains(vnode)));
+            only.is_some() || !vnodes.contains(vnode)
+        });
     }
 
     /// Whether a key is distrusted only because of a power failure. Such a key has lost nothing if it belongs to a
     /// `register` table, because states and the lease are always synced.
     pub(super) fn has_only_lost_power(&self, key: &StoredKey) -> bool {
-        self.lost_power.contains(&self.vnode_of(key.token()))
+        self.lost_power
+            .get(&self.vnode_of(key.token()))
+            .is_some_and(|learned| !learned.contains(&key.table()))
     }
 
     /// Trusts a virtual node again, except for tables with one of the placements in `except`. Tables that are

@@ -216,6 +216,21 @@ fn a_node_that_has_lost_its_power_can_become_a_learner() {
 }
 
 #[test]
+fn a_node_that_has_lost_its_power_can_learn_one_table_and_keeps_the_promises_of_others() {
+    let mut rig = Rig::with(1, StoreOptions { durability: Durability::Periodic, ..options() });
+    rig.writer.begin_run(BootId(1)).unwrap();
+    promise(&mut rig, 1_000).unwrap();
+    let mut rig = rig.crash();
+    assert_eq!(rig.writer.begin_run(BootId(2)), Ok(true));
+    let mut copy_after_learning = |table| {
+        rig.writer.forget_promises(&[vnode()].into(), Some(table));
+        rig.apply(merge_state(state(10, "old")))
+    };
+    assert_eq!(copy_after_learning(TableId(99)), MutationOutcome::Blocked(register()));
+    assert_eq!(copy_after_learning(register().table()), MutationOutcome::Incomplete);
+}
+
+#[test]
 fn a_batch_that_finds_the_disk_full_accepts_nothing_and_keeps_its_promise() {
     let mut rig = Rig::new(1);
     let text = |time: u64| format!("{time} {}", "x".repeat(500));
