@@ -188,3 +188,15 @@ fn a_loss_that_is_accepted_for_another_table_may_end_a_restore() {
 fn the_last_replica_of_a_bucket_counts_after_a_power_failure() {
     holds(6_078_289_225_690_950, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_learner_of_a_higher_n_copies_many_old_states_after_a_power_failure() {
+    holds(4_807_582_965_722_197, Profile::Wide);
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn promises_from_before_the_end_of_a_rule_let_no_item_expire() {
+    holds(4_807_582_965_724_541, Profile::Wide);
+}

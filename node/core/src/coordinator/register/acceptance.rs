@@ -60,6 +60,12 @@ impl RegisterOperation {
                           may have turned expiry off: try again, and see `quoit status`";
             return self.refuse_all(&not_done(FailureCode::Unavailable, reason), turn);
         }
+        if latest.is_some_and(|latest| self.expires_without_promises(latest, turn)) {
+            return match self.continues_from_memory() {
+                true => self.ask_for_promises(turn, lent),
+                false => self.begin_attempt(turn, lent),
+            };
+        }
         self.is_settling =
             latest.is_some_and(|latest| is_crowded(latest) && !self.is_decided(latest));
         let (outcomes, next) = match self.compute(latest, turn) {
@@ -111,27 +117,45 @@ impl RegisterOperation {
         }
     }
 
-    /// Whether the round would delete an item that has expired since this node's lease of the rules ended, and must not. A node
-    /// that is cut off serves clients by the rule that it knows. No change of that rule is done while the node can make rounds.
-    fn expires_without_lease(&self, latest: &SiblingSet, turn: &Turn<'_>) -> bool {
+    /// The times at which the expiry attribute has ended the item or its intent, each with the time of the state. There are none if
+    /// the requests do not depend on that.
+    fn ends_by_rule(
+        &self,
+        latest: &SiblingSet,
+        turn: &Turn<'_>,
+    ) -> impl Iterator<Item = (HybridTime, HybridTime)> {
         let has_rule = || {
             self.table(turn).and_then(|it| it.schema.as_ref()?.expiry_attribute.as_ref()).is_some()
         };
         // Such a write replaces the item, whether that has expired or not.
         let replaces = |it: &WaitingRequest| !it.request.task.needs_value() && !it.may_be_done();
-        let is_background = || self.requests.iter().all(|it| it.request.is_background());
         let intended = latest.intent().and_then(|intent| intent.write.as_ref()?.expires);
-        latest.versions().iter().any(|version| {
-            let mut ends = version.expires.into_iter().chain(intended);
-            ends.any(|end| {
-                end <= expiry::corrected_time(turn)
-                    && has_rule()
-                    && rules::lease_ended(turn)
-                        .is_some_and(|ended| end.max(version.dot.time).wall() > ended)
-                    && !self.requests.iter().all(replaces)
-                    && (is_background() || rules::is_catching_up(turn))
-            })
+        let ends = latest.versions().iter().flat_map(move |version| {
+            version.expires.into_iter().chain(intended).map(|end| (end, version.dot.time))
+        });
+        ends.filter(move |(end, _)| {
+            *end <= expiry::corrected_time(turn)
+                && has_rule()
+                && !self.requests.iter().all(replaces)
         })
+    }
+
+    /// Whether the round would delete an item that has expired since this node's lease of the rules ended, and must not. A node
+    /// that is cut off serves clients by the rule that it knows. No change of that rule is done while the node can make rounds.
+    fn expires_without_lease(&self, latest: &SiblingSet, turn: &Turn<'_>) -> bool {
+        let is_background = || self.requests.iter().all(|it| it.request.is_background());
+        self.ends_by_rule(latest, turn).any(|(end, written)| {
+            rules::lease_ended(turn).is_some_and(|ended| end.max(written).wall() > ended)
+                && (is_background() || rules::is_catching_up(turn))
+        })
+    }
+
+    /// Whether the round would delete an item although no majority has confirmed the rule since the item's end. The other replicas
+    /// refuse a state of an outdated record, but this node's replica accepts it, and a later round would continue from it.
+    fn expires_without_promises(&self, latest: &SiblingSet, turn: &Turn<'_>) -> bool {
+        let began = || turn.cluster.clocks.corrected.read(self.attempt_began.0 / 1_000);
+        self.ends_by_rule(latest, turn)
+            .any(|(end, _)| self.continues_from_memory() || end > HybridTime::at(began()))
     }
 
     /// The outcomes of all requests, and the next state. There is none if the requests can be answered at once.

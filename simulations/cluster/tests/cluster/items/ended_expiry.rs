@@ -150,6 +150,31 @@ fn a_majority_of_replicas_that_was_paused_during_the_change_deletes_nothing() {
     assert!(client.item().is_some());
 }
 
+/// The coordinator's lease still holds after the pause, and its own replica would accept a state without the item.
+#[test]
+fn a_short_pause_during_the_change_deletes_nothing_by_earlier_promises_or_a_reservation() {
+    for is_reserved in [false, true] {
+        let mut client = Client::with_expiring(3, 1);
+        let [first, _, third] = client.coordinators();
+        let end = client.value().and_then(|it| it.expires).expect("it expires");
+        let left_ms = end.wall().0 - client.time().wall().0;
+        client.world.run_ms(left_ms - 700);
+        for _ in 0..if is_reserved { 20 } else { 0 } {
+            client.make(add_one());
+        }
+        let edit = client.begin(add_one());
+        let request = client.send(first, &edit);
+        while !is_reserved && client.world.core(first).operation_count() == 0 {
+            client.world.run_us(10);
+        }
+        client.world.pause(first, 1_200);
+        client.set_attribute(third, None);
+        client.world.wait(request);
+        client.world.run_ms(5_000);
+        assert!(client.item().is_some_and(|it| it.get("text").is_some()), "{is_reserved}");
+    }
+}
+
 #[test]
 fn a_majority_of_replicas_that_is_cut_off_deletes_nothing_by_itself() {
     let mut client = Client::with_expiring(5, 1);
