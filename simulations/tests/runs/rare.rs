@@ -200,3 +200,9 @@ fn a_learner_of_a_higher_n_copies_many_old_states_after_a_power_failure() {
 fn promises_from_before_the_end_of_a_rule_let_no_item_expire() {
     holds(4_807_582_965_724_541, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_commit_that_only_the_last_replica_has_counts_after_a_recovery() {
+    holds(1_305_761_498_372_716, Profile::Wide);
+}

@@ -96,14 +96,17 @@ impl World {
             return;
         };
         history.commits.push((try_id, now_us));
-        for step in &users.calls[&history.steps[0]].steps {
+        let call = history.steps[0];
+        for step in &self.transactions.calls[&call].steps {
             let listed =
                 decision.listed(try_id, step.request.table, &workloads::key(step.plan.key));
-            self.checks
-                .tries
-                .effects
-                .expect(listed.is_some(), || format!("{decision:?} lacks {:?}", step.plan));
-            users.intents.extend(listed.map(|dot| (step.plan.id, dot.into())));
+            // If the other replicas are lost, the commit at the last one counts without an acceptance. Then only its end is seen.
+            let is_unseen =
+                decision.intents.is_empty() && !self.is_judged_table(step.request.table);
+            self.checks.tries.effects.expect(listed.is_some() || is_unseen, || {
+                format!("{decision:?} lacks {:?}", step.plan)
+            });
+            self.transactions.intents.extend(listed.map(|dot| (step.plan.id, dot.into())));
         }
     }
 
