@@ -206,3 +206,9 @@ fn promises_from_before_the_end_of_a_rule_let_no_item_expire() {
 fn a_commit_that_only_the_last_replica_has_counts_after_a_recovery() {
     holds(1_305_761_498_372_716, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_power_failure_stays_one_through_a_move_and_a_split() {
+    holds(311_969_468_442_523, Profile::Wide);
+}

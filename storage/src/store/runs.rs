@@ -8,8 +8,8 @@
 //! removes the note when it has synced everything. If the next run finds the note of another boot, it begins a
 //! new era: the replica counts for no key until it has been compared with the others.
 //!
-//! The file also names the era that began after the last power failure. As long as that era lasts, the power
-//! failure is the only loss, and the replica need not wait for others that cannot be reached.
+//! The file also names the era that began after the last power failure, or a later one that a move or a split has begun. As long as
+//! that era lasts, the power failure is the only loss, and the replica need not wait for others that cannot be reached.
 //!
 //! **`register` tables** lose nothing in a power failure. So the replica keeps its promises in such an era, as after any
 //! restart, and takes part in rounds. Both are necessary. Without its promises, it could copy a state that it has
@@ -128,6 +128,16 @@ impl Writer {
         match self.last_run() {
             Some(last) if last.era != Era(0) => self.note_run(Note { era: Era(0), ..last }),
             Some(_) | None => Ok(()),
+        }
+    }
+
+    /// An era has begun. If a move has begun it during the refill after a power failure, that is still the only loss.
+    pub(super) fn note_era_of_move(&mut self) {
+        if self.vnodes.is_refilled_after_power_failure()
+            && let Some(last) = self.last_run()
+        {
+            // Without the note, the next run takes the loss for a worse one.
+            let _ = self.note_run(Note { era: self.vnodes.era(), ..last });
         }
     }
 

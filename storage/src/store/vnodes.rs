@@ -137,6 +137,11 @@ impl Vnodes {
         });
     }
 
+    /// Whether any virtual node is distrusted only because of a power failure. Every other loss ends that for all of them.
+    pub(super) fn is_refilled_after_power_failure(&self) -> bool {
+        !self.lost_power.is_empty()
+    }
+
     /// Whether a key is distrusted only because of a power failure. Such a key has lost nothing if it belongs to a
     /// `register` table, because states and the lease are always synced.
     pub(super) fn has_only_lost_power(&self, key: &StoredKey) -> bool {

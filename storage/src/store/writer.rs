@@ -274,7 +274,12 @@ impl Writer {
         if let Some(record) = ingested {
             self.on_ingested(record, batch.ingested_keys(), last);
         }
-        self.publish(batch, last)
+        let era = self.vnodes.era();
+        self.publish(batch, last)?;
+        if self.vnodes.era() > era {
+            self.note_era_of_move();
+        }
+        Ok(())
     }
 
     /// Writes a batch to the log, in the order that [`Batch`] describes.

@@ -92,6 +92,24 @@ fn a_virtual_node_that_was_handed_over_is_no_earlier_loss() {
 }
 
 #[test]
+fn a_move_during_the_refill_does_not_change_the_kind_of_the_loss() {
+    let owns = |vnode: VnodeIndex| vnode != VnodeIndex(1);
+    for has_other_loss in [false, true] {
+        let mut rig = rig(Durability::Periodic);
+        rig.writer.begin_run(FIRST).unwrap();
+        let mut rig = rig.crash();
+        assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(true));
+        if has_other_loss {
+            rig.writer.begin_era();
+        }
+        rig.writer.distrust(&[VnodeIndex(1)]);
+        rig.writer.commit().unwrap();
+        let mut rig = rig.kill();
+        assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(!has_other_loss));
+    }
+}
+
+#[test]
 fn after_an_upgrade_from_a_program_without_notes_writes_count_as_lost_once() {
     let mut rig = rig(Durability::Periodic);
     rig.apply(write(&key(0), 1, "one"));
