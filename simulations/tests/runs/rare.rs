@@ -212,3 +212,9 @@ fn a_commit_that_only_the_last_replica_has_counts_after_a_recovery() {
 fn a_power_failure_stays_one_through_a_move_and_a_split() {
     holds(311_969_468_442_523, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_restore_of_an_object_may_outlast_a_short_grace_period() {
+    holds(10_062_974_062_800_726, Profile::Wide);
+}

@@ -39,9 +39,14 @@ impl User {
                         .await?;
                     self.verify(&self.bucket(), RESTORED).await
                 };
+                let began_us = self.now_us();
                 let outcome = restore.await.map(|it| it.is_some_and(|it| it.info == object.info));
-                let is_right =
-                    outcome.as_ref().map_or_else(Error::is_transient, |is_equal| *is_equal);
+                let is_right = match &outcome {
+                    Ok(is_equal) => *is_equal,
+                    // Across datacenters, a few requests take as long as the short silence that a run permits.
+                    Err(Error::NoUpload) => self.now_us() - began_us > self.tuning.grace_ms * 1_000,
+                    Err(error) => error.is_transient(),
+                };
                 self.checks()
                     .snapshots
                     .expect(is_right, || format!("the restore of {object:?}: {outcome:?}"));
