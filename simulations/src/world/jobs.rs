@@ -21,6 +21,8 @@ use crate::plan::Fault;
 
 /// Maximum time until all jobs have succeeded, in seconds.
 const FINISHED_WITHIN_S: u32 = 240;
+/// Jobs send this number of requests at a time. Nodes that take fewer slow them down, and the time grows by that factor.
+const USUAL_REQUESTS: u32 = 16;
 /// Maximum time for which a supervisor is busy with other things before it looks at the record.
 const LATE_US_MAX: u64 = 300_000;
 /// The jobs, each with the number of its requests of which one meets a pause.
@@ -104,7 +106,9 @@ impl World {
         if !self.jobs.are_on {
             return;
         }
-        let left = self.repair_until_gone(cluster, FINISHED_WITHIN_S, |it, _| it.unfinished_job());
+        let slowdown = (USUAL_REQUESTS / self.schedule.rarities.operations_max).max(1);
+        let within_s = FINISHED_WITHIN_S * slowdown;
+        let left = self.repair_until_gone(cluster, within_s, |it, _| it.unfinished_job());
         let reports = &self.jobs.reports;
         self.checks
             .jobs

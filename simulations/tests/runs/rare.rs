@@ -218,3 +218,9 @@ fn a_power_failure_stays_one_through_a_move_and_a_split() {
 fn the_restore_of_an_object_may_outlast_a_short_grace_period() {
     holds(10_062_974_062_800_726, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_bucket_is_tidied_by_nodes_that_take_few_requests() {
+    holds(8_238_096_544_302_551, Profile::Wide);
+}
