@@ -21,7 +21,7 @@ use crate::plan::Fault;
 
 /// Maximum time until all jobs have succeeded, in seconds.
 const FINISHED_WITHIN_S: u32 = 240;
-/// Jobs send this number of requests at a time. Nodes that take fewer slow them down, and the time grows by that factor.
+/// Jobs send about this number of requests at a time. Nodes that take fewer slow them down, and the time grows by that factor.
 const USUAL_REQUESTS: u32 = 16;
 /// Maximum time for which a supervisor is busy with other things before it looks at the record.
 const LATE_US_MAX: u64 = 300_000;

@@ -224,3 +224,9 @@ fn the_restore_of_an_object_may_outlast_a_short_grace_period() {
 fn a_bucket_is_tidied_by_nodes_that_take_few_requests() {
     holds(8_238_096_544_302_551, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_rule_has_ended_only_when_all_shards_of_enough_members_know_it() {
+    holds(652_555_347_794_465, Profile::Wide);
+}

@@ -1,5 +1,6 @@
 //! Answers a client's request about the whole member. The shard at which it has arrived asks all shards, and combines their replies.
 
+use std::cmp::min_by_key;
 use std::collections::BTreeMap;
 
 use quoit_protocol::members::CopyingStatus;
@@ -18,6 +19,8 @@ const GATHERINGS_MAX: usize = 16_384;
 pub(crate) enum Question {
     /// For the latest hybrid time.
     Time,
+    /// For the earliest record that a shard follows. Clients wait for it after a change: until then, the earlier rules still hold here.
+    Record,
     /// For the members, and the progress of moves.
     Members,
     Status(StatusDetail),
@@ -93,6 +96,9 @@ fn combined(mut replies: Vec<ClientResponse>) -> ClientResponse {
         match (&mut first, reply) {
             (ClientResponse::Record(all), ClientResponse::Record(one)) => {
                 all.time = all.time.max(one.time);
+                all.record = min_by_key(all.record.take(), one.record, |it| {
+                    it.as_ref().map(|record| record.epoch)
+                });
             }
             (ClientResponse::Members(all), ClientResponse::Members(one)) => {
                 add_copying(&mut all.copying, &one.copying);
@@ -113,4 +119,23 @@ fn add_copying(all: &mut CopyingStatus, one: &CopyingStatus) {
     all.bytes_per_second_max = all.bytes_per_second_max.saturating_add(one.bytes_per_second_max);
     all.busy_bytes_per_second_max =
         all.busy_bytes_per_second_max.saturating_add(one.busy_bytes_per_second_max);
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_protocol::RecordAnswer;
+    use quoit_ring::{ClusterRecord, Epoch, HybridTime};
+
+    use super::*;
+    use crate::turn::bench::record;
+
+    #[test]
+    fn a_member_follows_the_earliest_record_of_its_shards() {
+        let answer = |epoch, time| {
+            let record =
+                Some(ClusterRecord { epoch: Epoch(epoch), ..record(1, Vec::new()) }.into());
+            ClientResponse::from(Box::new(RecordAnswer { record, time: HybridTime(time) }))
+        };
+        assert_eq!(combined(vec![answer(9, 1), answer(8, 2), answer(9, 3)]), answer(8, 3));
+    }
 }

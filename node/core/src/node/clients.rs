@@ -58,9 +58,7 @@ impl NodeCore {
                 effects.push(Effect::ToClient { connection, request, message });
             }
             ClientRequest::AskRecord(_) => {
-                let turn = turn!(self, now, effects);
-                let message = admission::tell_record(&turn);
-                effects.push(Effect::ToClient { connection, request, message });
+                self.ask_all_shards(client, Question::Record, now, effects)
             }
             ClientRequest::AskNewerRecord(asked) => {
                 self.tell_newer_record(client, asked.have, now, effects);

@@ -8,6 +8,7 @@ use quoit_ring::{Epoch, NodeId, ShardCount, ShardId};
 
 use super::clients::overloaded;
 use super::{NodeCore, turn};
+use crate::admission;
 use crate::cluster::ClientRequestId;
 use crate::event::{Asker, Effect, Effects, StatusDetail};
 use crate::member::gathering::{Gathered, Question};
@@ -220,6 +221,10 @@ impl NodeCore {
             Question::Time => {
                 let time = self.shard.clock.read(now.wall);
                 self.tell(to, Box::new(RecordAnswer { record: None, time }).into(), now, effects);
+            }
+            Question::Record => {
+                let message = admission::tell_record(&turn!(self, now, effects));
+                self.tell(to, message, now, effects);
             }
             Question::Members => self.tell(to, Box::new(self.members()).into(), now, effects),
             Question::Status(more) => self.on_ask_status(to, more, now, effects),
