@@ -38,8 +38,9 @@ impl Ledger {
         past.collect()
     }
 
-    /// Whether a write or a deletion of a key has begun after a time.
+    /// Whether a write or a deletion of a key has begun after a time, and is known to have taken effect.
     pub(crate) fn is_written_after(&self, table_key: TableKey, time_us: u64) -> bool {
-        self.writes.values().any(|write| write.table_key == table_key && write.began > time_us)
+        let mut done = self.writes.values().filter(|it| it.acknowledged.is_some() || it.seen);
+        done.any(|write| write.table_key == table_key && write.began > time_us)
     }
 }

@@ -230,3 +230,9 @@ fn a_bucket_is_tidied_by_nodes_that_take_few_requests() {
 fn a_rule_has_ended_only_when_all_shards_of_enough_members_know_it() {
     holds(652_555_347_794_465, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_refused_write_does_not_bring_older_ones_into_a_feed() {
+    holds(4_416_102_009_456_867, Profile::Wide);
+}
