@@ -5,7 +5,7 @@
 //!
 //! Invariant: the record has the interruption before the replicas that are left count as a majority. This module sees to that if a
 //! move replaces a dead majority, and if the cluster is recovered. A node proposes the interruption if an operator lets a replica
-//! count that was not refilled, or lets a move give up damaged keys.
+//! count that was not refilled, or lets a move give up damaged keys. A round that rebuilds such a key waits for the interruption.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ impl Tracking {
     }
 
     /// Whether a loss of data must interrupt the table. A feed that was turned off counts, because it can still be read.
-    pub fn relies_on_events(&self) -> bool {
+    pub(super) fn relies_on_events(&self) -> bool {
         self.is_publishing()
             || self.feeds.iter().any(|feed| feed.phase == Phase::Ended && !feed.is_interrupted)
     }
@@ -40,6 +40,13 @@ impl Tracking {
             (index.id, index.phase) = (draw_id(next_id), Phase::Preparing);
             (index.first, index.omitted) = (epoch, 0);
         }
+    }
+}
+
+impl Table {
+    /// Whether a loss of data in the table, or in its hidden tables, must interrupt it.
+    pub fn relies_on_events(&self) -> bool {
+        self.tracking.as_deref().is_some_and(Tracking::relies_on_events)
     }
 }
 

@@ -38,7 +38,7 @@ impl NodeCore {
         }
         let given_up = std::mem::take(&mut self.shard.given_up);
         let tables = self.cluster.consensus.current().into_iter().flat_map(|record| &record.tables);
-        for table in tables.filter(|it| relies_on_events(it) && given_up.contains(&it.placement()))
+        for table in tables.filter(|it| it.relies_on_events() && given_up.contains(&it.placement()))
         {
             steps.push((table.id, TrackingStep::Interrupt));
             self.shard.given_up.insert(table.placement());
@@ -51,7 +51,8 @@ impl NodeCore {
     pub(super) fn note_given_up(&mut self, now: Now) {
         while let Some(placement) = self.shard.pending.rebuilds.given_up.pop_first() {
             // A feed that is turned on later has lost nothing.
-            if self.record().is_some_and(|record| record.tables.iter().any(relies_on_events)) {
+            if self.record().is_some_and(|record| record.tables.iter().any(Table::relies_on_events))
+            {
                 self.shard.given_up.insert(placement);
                 self.wake_sweeps(now);
             }
@@ -163,7 +164,7 @@ impl NodeCore {
         record
             .tables
             .iter()
-            .filter(|it| relies_on_events(it))
+            .filter(|it| it.relies_on_events())
             .filter(is_lost)
             .map(|table| table.id)
             .collect()
@@ -182,8 +183,4 @@ impl NodeCore {
         }
         waits
     }
-}
-
-fn relies_on_events(table: &Table) -> bool {
-    table.tracking.as_ref().is_some_and(|tracking| tracking.relies_on_events())
 }

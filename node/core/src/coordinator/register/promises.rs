@@ -10,7 +10,7 @@
 //! **Rebuilds** need only so many promises that every majority contains one of them (Howard, Malkhi and Spiegelman,
 //! "Flexible Paxos", 2016). With an even N that is half of the replicas, so one of two replicas can rebuild the other.
 
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Table};
 use quoit_storage::codec;
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
@@ -184,11 +184,15 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
-        if !self.has_all_replicas {
-            turn.outbox.give_up(self.routing.placement);
-        }
         let failure =
             too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false, turn.cluster);
+        // The key may go back, so its table is interrupted first. The next comparison asks for the rebuild again.
+        let owner = self.table(turn).map(|it| it.kind().owner().unwrap_or(it.id));
+        let owner = owner.and_then(|id| turn.cluster.table(id));
+        if !self.has_all_replicas && owner.is_some_and(Table::relies_on_events) {
+            turn.outbox.give_up(self.routing.placement);
+            return self.refuse_all(&failure, turn);
+        }
         for waiting in self.requests.extract_if(.., |waiting| waiting.request.task.may_change()) {
             waiting.request.refuse(&failure, turn);
         }

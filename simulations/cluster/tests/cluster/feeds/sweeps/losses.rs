@@ -164,10 +164,20 @@ fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
         world.run_ms(20_000);
         accept_losses(world, &left);
         // The refusal leads to a rebuild, which ends before the next comparison.
-        for id in living {
-            world.send_get(id, it.table, named(0), Level::One);
+        for id in &living {
+            world.send_get(*id, it.table, named(0), Level::One);
         }
-        finish(world, 1, |_| {});
+        // The node that rebuilds the key may crash at any moment, so the interruption must come first.
+        while it.world.stored(living[damaged], it.table, named(0)).is_none() {
+            assert!(it.world.time_us() < 300_000_000, "the key is not rebuilt");
+            it.world.run_us(100);
+        }
+        let is_interrupted = |id: &NodeId| {
+            let table = it.world.record(*id).table_by_id(it.table).expect("it exists");
+            table.feed().is_none()
+        };
+        assert!(living.iter().all(is_interrupted), "the key has gone back under a feed");
+        finish(&mut it.world, 1, |_| {});
         check_interrupted(&mut it, &before);
     }
 }
