@@ -236,3 +236,9 @@ fn a_rule_has_ended_only_when_all_shards_of_enough_members_know_it() {
 fn a_refused_write_does_not_bring_older_ones_into_a_feed() {
     holds(4_416_102_009_456_867, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_damaged_key_is_rebuilt_if_the_living_owners_are_just_a_majority() {
+    holds(5_224_008_572_391_669, Profile::Wide);
+}

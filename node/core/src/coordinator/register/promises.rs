@@ -150,30 +150,43 @@ impl RegisterOperation {
     }
 
     /// Whether this round is a rebuild that can succeed with the promises of these replicas, because those that have lost
-    /// the key accept a new state. Every majority must contain one of the promises: then they bring every state that a
-    /// majority has accepted, and no lower ballot reaches a majority any more.
-    ///
-    /// Without the dead replicas, the latest state may be lost. Once an operator has accepted that, any promise will do.
+    /// the key accept a new state.
     pub(super) fn can_rebuild_from(
         &self,
-        mut nodes: impl Iterator<Item = NodeId> + Clone,
+        nodes: impl Iterator<Item = NodeId> + Clone,
         turn: &Turn<'_>,
     ) -> bool {
         let accepting = nodes.clone().chain(self.incomplete.iter().copied());
-        if self.incomplete.is_empty() || !self.is_rebuild() || !self.tally.can_reach(accepting) {
-            return false;
-        }
-        if !self.has_all_replicas {
-            let is_accepted =
-                |record| turn.cluster.continuity.accepted_losses().has(record, self.routing.vnode);
-            return nodes.next().is_some()
-                && turn.cluster.consensus.current().is_some_and(is_accepted);
-        }
-        let meets_majorities = |list: Vec<NodeId>| {
+        !self.incomplete.is_empty()
+            && self.is_rebuild()
+            && self.tally.can_reach(accepting)
+            && (self.meet_majorities(nodes.clone()) || self.are_all_that_is_left(nodes, turn))
+    }
+
+    /// Whether every majority contains one of these replicas. Then their promises bring every state that a majority has accepted,
+    /// and no lower ballot reaches a majority any more.
+    fn meet_majorities(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> bool {
+        let meet = |list: Vec<NodeId>| {
             2 * nodes.clone().filter(|node| list.contains(node)).count() >= list.len()
         };
-        meets_majorities(self.tally.old_list().collect())
-            && meets_majorities(self.tally.new_list().collect())
+        self.has_all_replicas
+            && meet(self.tally.old_list().collect())
+            && meet(self.tally.new_list().collect())
+    }
+
+    /// Whether all other replicas have lost the key or are dead, and an operator has given up what only those had.
+    fn are_all_that_is_left(
+        &self,
+        nodes: impl Iterator<Item = NodeId> + Clone,
+        turn: &Turn<'_>,
+    ) -> bool {
+        let Some(record) = turn.cluster.consensus.current() else { return false };
+        let replicas = || record.primaries(self.routing.vnode, self.routing.placement);
+        let is_lost = |node| record.is_dead(node) || self.incomplete.contains(&node);
+        turn.cluster.continuity.accepted_losses().has(record, self.routing.vnode)
+            && replicas().any(|node| record.is_dead(node))
+            && !replicas().all(is_lost)
+            && replicas().all(|node| is_lost(node) || nodes.clone().any(|it| it == node))
     }
 
     /// Goes on with a rebuild that has fewer promises than a majority. Requests that may change the key are refused, and
@@ -189,7 +202,7 @@ impl RegisterOperation {
         // The key may go back, so its table is interrupted first. The next comparison asks for the rebuild again.
         let owner = self.table(turn).map(|it| it.kind().owner().unwrap_or(it.id));
         let owner = owner.and_then(|id| turn.cluster.table(id));
-        if !self.has_all_replicas && owner.is_some_and(Table::relies_on_events) {
+        if !self.meet_majorities(self.promised()) && owner.is_some_and(Table::relies_on_events) {
             turn.outbox.give_up(self.routing.placement);
             return self.refuse_all(&failure, turn);
         }
