@@ -242,3 +242,9 @@ fn a_refused_write_does_not_bring_older_ones_into_a_feed() {
 fn a_damaged_key_is_rebuilt_if_the_living_owners_are_just_a_majority() {
     holds(5_224_008_572_391_669, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn delayed_pings_bring_no_later_write_into_a_restore() {
+    holds(10_319_033_537_118_206, Profile::Wide);
+}

@@ -180,6 +180,7 @@ impl RegisterOperation {
             ballot: self.ballot,
             token: self.stored_key.token(),
             judged_at: expiry::judging_time(ConflictPolicy::Register, turn),
+            wall: turn.now.wall,
             expires: &|expiry| expiry::expires(expiry, turn),
             key: &self.key,
             rules: table

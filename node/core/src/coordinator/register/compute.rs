@@ -45,6 +45,8 @@ pub(super) struct Basis<'a> {
     pub(super) token: Token,
     /// The time that decides whether a value has expired.
     pub(super) judged_at: HybridTime,
+    /// This node's own wall clock.
+    pub(super) wall: WallTime,
     /// Computes the time to store with a new value.
     pub(super) expires: &'a dyn Fn(ValueExpiry) -> Option<HybridTime>,
     /// The key, from which an update makes the first attributes of a new item.

@@ -22,8 +22,11 @@ impl Computed {
     pub(super) fn cut(&self, basis: &Basis<'_>) -> Option<WallTime> {
         let history = basis.history()?;
         // Unlike clocks, ballots keep the order of a client's writes to different keys.
-        let is_timely = basis.ballot.time <= basis.judged_at.plus_ms(CUT_LEAD_MS_MAX);
-        let time = if is_timely { basis.ballot.time } else { basis.judged_at };
+        let latest = basis.judged_at.plus_ms(CUT_LEAD_MS_MAX);
+        let is_timely = basis.ballot.time <= latest;
+        // The corrected clock is behind by the delay of pings. By that clock alone, a restore would get writes from after its time.
+        let by_clocks = HybridTime::at(basis.wall).clamp(basis.judged_at, latest);
+        let time = if is_timely { basis.ballot.time } else { by_clocks };
         // Clocks can go back. The floor stands for the states of this key that were garbage-collected.
         let of_key = self.extension.as_ref().map(|it| it.cut.max(it.read_until));
         let earlier = basis.floor.wall().max(of_key.unwrap_or_default());

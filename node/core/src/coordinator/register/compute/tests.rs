@@ -52,6 +52,7 @@ fn basis<'a>() -> Basis<'a> {
         ballot: dot(20, 2),
         token: TOKEN,
         judged_at: JUDGED_AT,
+        wall: JUDGED_AT.wall(),
         expires: &|_| None,
         key: &KEY,
         rules: None,
