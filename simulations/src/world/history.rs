@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, HybridTime, ShardId, TableId, VnodeIndex};
+use quoit_ring::{HybridTime, ShardId, TableId, VnodeIndex};
 use quoit_simulated_cluster::DiskCopy;
 
 use crate::invariants::by_shard::ByShard;
@@ -64,8 +64,6 @@ pub(super) struct History {
     /// Virtual nodes that the core has told the store to distrust, and not to trust again since:
     /// the node learns them, or gives them up.
     pub(super) untrusted: BTreeSet<VnodeIndex>,
-    /// The last cluster record that the latest process has begun to save.
-    pub(super) adopting: Option<ClusterRecord>,
     /// Number of recoveries of the cluster in the record that the latest process follows.
     pub(super) recoveries: ByShard<usize>,
 }

@@ -38,7 +38,6 @@ impl World {
     /// Forgets what the world knew of a node's earlier process.
     pub(super) fn begin_history(&mut self, cluster: &SimulatedCluster, node: usize) {
         let history = &mut self.histories[node];
-        history.adopting = None;
         history.started_without = cluster.machines[node].failed_shards();
         for core in cluster.machines[node].running().cores() {
             history.recoveries.set(core.shard(), core.record().map_or(0, recovery::count));

@@ -82,7 +82,7 @@ impl World {
                 self.checks.actors.on_hints_changed(life, changes);
                 self.check_hints(cluster, at, changes);
             }
-            StorageRequest::Save { name: RECORD_FILE, bytes } => self.note_adopting(at, bytes),
+            StorageRequest::Save { name: RECORD_FILE, bytes } => self.note_adopting(bytes),
             _ => {}
         }
     }

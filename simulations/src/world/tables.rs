@@ -13,7 +13,7 @@ use quoit_ring::{
     TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
-use quoit_simulated_cluster::{At, SimulatedCluster, node_id};
+use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
 use super::World;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
@@ -358,8 +358,7 @@ impl World {
         }
     }
 
-    /// Records a request to drop a table. It concerns the table that the node knows by this name. A
-    /// new record counts from the moment when the node begins to save it.
+    /// Records a request to drop a table. It concerns the table that the node knows by this name.
     pub(super) fn note_change(
         &mut self,
         cluster: &SimulatedCluster,
@@ -368,15 +367,13 @@ impl World {
     ) {
         let TableChange::Drop { name } = change else { return };
         let Some(process) = &cluster.machines[node].process else { return };
-        let record =
-            self.histories[node].adopting.as_ref().or_else(|| process.first().core.record());
-        if let Some(id) = self.checks.tables.on_drop(record, name) {
+        if let Some(id) = self.checks.tables.on_drop(process.first().core.decided_record(), name) {
             self.tables.dropped.insert(id);
         }
     }
 
     /// Records that a node begins to save a decided cluster record.
-    pub(super) fn note_adopting(&mut self, at: At, bytes: &Bytes) {
+    pub(super) fn note_adopting(&mut self, bytes: &Bytes) {
         let state = RecordState::read(Some(&bytes[..]), None).expect("nodes save valid records");
         let epoch = state.record.as_ref().map_or(Epoch(0), |record| record.epoch);
         // The record of a recovery is not decided: it counts only once a node follows it.
@@ -384,9 +381,6 @@ impl World {
         let is_decided = recoveries(state.record.as_ref()) <= recoveries(self.record.as_deref());
         if is_decided && epoch > self.saved_record.0 {
             self.saved_record = (epoch, bytes.clone());
-        }
-        if at.shard.is_first() {
-            self.histories[at.node].adopting = state.record;
         }
     }
 

@@ -248,3 +248,9 @@ fn a_damaged_key_is_rebuilt_if_the_living_owners_are_just_a_majority() {
 fn delayed_pings_bring_no_later_write_into_a_restore() {
     holds(10_319_033_537_118_206, Profile::Wide);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn a_first_shard_without_a_disk_drops_a_table_that_it_has_not_saved() {
+    holds(334_982_387_728_348, Profile::Wide);
+}

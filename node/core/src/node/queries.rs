@@ -29,6 +29,11 @@ impl NodeCore {
         self.cluster.consensus.current()
     }
 
+    /// The newest decided record that this shard knows. It may not be in force yet.
+    pub fn decided_record(&self) -> Option<&ClusterRecord> {
+        self.cluster.consensus.newest()
+    }
+
     /// Version of the record in force; 0 without a record.
     pub fn epoch(&self) -> Epoch {
         self.cluster.consensus.epoch()

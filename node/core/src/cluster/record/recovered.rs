@@ -26,7 +26,7 @@ pub(super) struct AfterEra {
 
 impl<O: Clone> RecordConsensus<O> {
     /// The newest decided record that this node knows. It may still be being saved.
-    pub(super) fn newest(&self) -> Option<&ClusterRecord> {
+    pub(crate) fn newest(&self) -> Option<&ClusterRecord> {
         self.adopting.back().or(self.current.as_deref())
     }
 
