@@ -5,7 +5,7 @@
 //!
 //! Invariant: the record has the interruption before the replicas that are left count as a majority. This module sees to that if a
 //! move replaces a dead majority, and if the cluster is recovered. A node proposes the interruption if an operator lets a replica
-//! count that was not refilled, or lets a move give up damaged keys. A round that rebuilds such a key waits for the interruption.
+//! count that was not refilled, or lets a move give up damaged keys. Until then, no round rebuilds such a key.
 
 use std::sync::Arc;
 

@@ -35,6 +35,10 @@ use crate::repair::recovery::Recovery;
 use crate::time::Instant;
 use crate::turn::Turn;
 
+/// How long comparisons ask for the rebuild of keys whose loss is accepted, before they count without them. After the removal, too
+/// few intact replicas may be left for a rebuild.
+const REBUILDS_MS: u64 = 5_000;
+
 /// The removals whose driver this node is.
 #[derive(Debug, Default)]
 pub(super) struct Closings {
@@ -54,6 +58,8 @@ struct Progress {
     enter_at: Instant,
     /// Earliest time of the next comparison.
     next_at: Instant,
+    /// Until when comparisons that leave out damaged keys are repeated. The first of them sets it.
+    rebuilds_until: Option<Instant>,
     /// Whether an owner is being refilled. Then this joint configuration cannot be completed, and is given up.
     is_in_vain: bool,
     /// The placements and owners of which everything is durable here.
@@ -125,10 +131,13 @@ impl Closings {
         // What a comparison counts for was decided when it began. One that began before everything was gathered may
         // have passed keys that arrived here later, so it cannot count as shared.
         let is_sharing = progress.sharing.remove(&which);
+        let awaits_rebuilds = ended.result.as_ref().is_ok_and(|it| it.ignores_damage)
+            && now < *progress.rebuilds_until.get_or_insert(now.plus_ms(REBUILDS_MS));
         match &ended.result {
             // An owner that is being refilled may lack acknowledged writes, and its refill cannot go on in a joint
             // configuration. So waiting would not help.
             Ok(result) if !result.is_trusted => progress.is_in_vain = true,
+            Ok(_) if awaits_rebuilds => progress.next_at = now.plus_ms(COMPLETE_AGAIN_MS),
             Ok(result) if is_sharing && result.is_scattered => {
                 progress.shared.insert(which);
             }
@@ -230,6 +239,7 @@ impl Progress {
             give_up_at: now.plus_ms(JOINT_AFTER_START_MS_MAX),
             enter_at: now,
             next_at: now,
+            rebuilds_until: None,
             is_in_vain: false,
             gathered: BTreeSet::new(),
             sharing: BTreeSet::new(),

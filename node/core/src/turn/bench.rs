@@ -39,6 +39,7 @@ pub(crate) const OWN: NodeId = NodeId(4);
 pub(crate) const WHOLE: JobResult = JobResult {
     is_gathered: true,
     lacks_only_damaged: false,
+    ignores_damage: false,
     is_trusted: true,
     is_scattered: false,
     catches_up_to: None,

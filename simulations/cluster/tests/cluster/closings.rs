@@ -201,7 +201,7 @@ fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
 #[test]
 #[ignore = "slow: .ci/run scenarios"]
 fn after_an_accepted_loss_the_living_owners_rebuild_a_damaged_key() {
-    for (replication, intact) in [(2, 0), (2, 1), (3, 2)] {
+    for (replication, intact) in [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)] {
         let options = TableOptions { replication, ..options(ConflictPolicy::Register) };
         let (mut world, table) = World::placed(3, &WEST_AND_EAST, 1, often).and_table(options);
         let (lost, left) = ([4, 5, 6], [1, 2, 3]);

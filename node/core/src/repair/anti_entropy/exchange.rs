@@ -360,8 +360,14 @@ impl Exchange {
         context: &mut ExchangeContext<'_>,
     ) {
         let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-        let JobResult { is_gathered, lacks_only_damaged, is_trusted, is_scattered, catches_up_to } =
-            result;
+        let JobResult {
+            is_gathered,
+            lacks_only_damaged,
+            is_trusted,
+            is_scattered,
+            catches_up_to,
+            ..
+        } = result;
         if !is_gathered && !lacks_only_damaged {
             return;
         }

@@ -147,6 +147,8 @@ pub(crate) struct JobResult {
     pub(crate) is_gathered: bool,
     /// This replica holds everything but keys that are damaged at the peer. `is_gathered` is false then.
     pub(crate) lacks_only_damaged: bool,
+    /// The other fields leave out damaged keys, whose loss an operator has accepted.
+    pub(crate) ignores_damage: bool,
     /// The peer trusts its virtual node: it has lost nothing there.
     pub(crate) is_trusted: bool,
     /// This replica trusts its virtual node, and the peer holds everything that this replica holds. A former owner

@@ -407,6 +407,7 @@ impl Transfers {
         let result = JobResult {
             is_gathered: true,
             lacks_only_damaged: false,
+            ignores_damage: false,
             is_trusted: compared.distrusted.is_empty(),
             is_scattered: role != Role::Learner,
             // The peer answers with the higher of the two floors. If that is not this node's, it is the peer's.

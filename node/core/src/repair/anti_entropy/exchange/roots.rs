@@ -126,6 +126,7 @@ impl Exchange {
             let result = JobResult {
                 is_gathered: true,
                 lacks_only_damaged: false,
+                ignores_damage: false,
                 is_trusted: !distrusted.contains(&position),
                 is_scattered: !self.distrusted.contains(vnode),
                 // The peer answers with the higher of the two floors. If that is not this node's, it is the peer's.

@@ -56,7 +56,10 @@ impl Job {
             }
             let is_gathered = self.result.is_gathered && !self.has_met_damage;
             let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
-            return Step::Done(JobResult { is_gathered, lacks_only_damaged, ..self.result });
+            let ignores_damage = self.is_damage_accepted && self.has_seen_damage;
+            let result =
+                JobResult { is_gathered, lacks_only_damaged, ignores_damage, ..self.result };
+            return Step::Done(result);
         };
         self.state = State::Surveying;
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
@@ -252,6 +255,10 @@ impl Job {
                     mutations.push(mutation);
                 }
                 Some(_) if !differences.hides_keys => to_push.push_back(key),
+                // The damage may hide this key, and a removal does not wait for the scrub to find out.
+                Some(_) if self.role == Role::Owner && self.is_damage_accepted => {
+                    self.unknown.push((true, key));
+                }
                 Some(_) | None => {}
             }
         }

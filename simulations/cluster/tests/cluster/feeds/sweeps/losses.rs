@@ -163,7 +163,7 @@ fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
         begin(world, 1, lost.map(Staged::Remove).to_vec());
         world.run_ms(20_000);
         accept_losses(world, &left);
-        // The refusal leads to a rebuild, which ends before the next comparison.
+        // The refusal leads to a rebuild before the next comparison.
         for id in &living {
             world.send_get(*id, it.table, named(0), Level::One);
         }
@@ -178,6 +178,35 @@ fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
         };
         assert!(living.iter().all(is_interrupted), "the key has gone back under a feed");
         finish(&mut it.world, 1, |_| {});
+        check_interrupted(&mut it, &before);
+    }
+}
+
+/// After the removal, one intact copy of three would be too few for a rebuild.
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_removal_of_a_datacenter_lets_a_rebuild_follow_the_interruption() {
+    for intact in 0..3 {
+        let world = World::placed(3, &WEST_AND_EAST, 1, often);
+        let mut it = untracked(world, options(ConflictPolicy::Register));
+        let before = track_documents(&mut it);
+        let (world, lost, left) = (&mut it.world, [4, 5, 6].map(node), [1, 2, 3]);
+        let mut damaged = world.primaries(it.table, named(0));
+        damaged.retain(|id| !lost.contains(id));
+        let intact = damaged.remove(intact);
+        damaged.iter().for_each(|id| world.isolate(*id));
+        world.put(intact, it.table, document(named(0), "later")).expect("four of six");
+        for id in &damaged {
+            world.damage(*id, it.table, named(0));
+            world.restart(*id, false);
+        }
+        world.recover_all();
+        lost.into_iter().for_each(|id| world.wipe(id));
+        world.run_ms(5_000);
+        begin(world, 1, lost.map(Staged::Remove).to_vec());
+        world.run_ms(20_000);
+        finish(&mut it.world, 1, |world| accept_losses(world, &left));
+        assert!(damaged.iter().all(|id| it.world.stored(*id, it.table, named(0)).is_some()));
         check_interrupted(&mut it, &before);
     }
 }

@@ -8,6 +8,7 @@ use crate::repair::anti_entropy::serve::tests::record;
 const WHOLE: JobResult = JobResult {
     is_gathered: true,
     lacks_only_damaged: false,
+    ignores_damage: false,
     is_trusted: true,
     is_scattered: true,
     catches_up_to: None,
