@@ -9,7 +9,7 @@ use super::{
     Tracked, check_indexes, document, feed, finish_sweeps, index, phases, problems, progress,
     registers, request_change, sweeper, track, untracked, without_repair, write_documents,
 };
-use crate::closings::{begin, finish, often, recover_without};
+use crate::closings::{begin, finish, often, read, recover_without};
 use crate::removals::{accept_losses, single};
 use crate::world::{Put, WEST_AND_EAST, World, key, named, node, options, put};
 
@@ -206,7 +206,8 @@ fn the_removal_of_a_datacenter_lets_a_rebuild_follow_the_interruption() {
         begin(world, 1, lost.map(Staged::Remove).to_vec());
         world.run_ms(20_000);
         finish(&mut it.world, 1, |world| accept_losses(world, &left));
-        assert!(damaged.iter().all(|id| it.world.stored(*id, it.table, named(0)).is_some()));
+        let found = read(&mut it.world, 1, it.table, named(0), Level::Quorum);
+        assert_eq!(found, [r#"{"a":"later","b":"later"}"#]);
         check_interrupted(&mut it, &before);
     }
 }
