@@ -27,7 +27,7 @@
 /// [`AskOrigins`]: crate::snapshot::AskOrigins
 /// [`SnapshotAction::CreateWithId`]: crate::snapshot::SnapshotAction::CreateWithId
 /// [`Write`]: crate::Write
-pub const PROTOCOL_VERSION: u16 = 8;
+pub const PROTOCOL_VERSION: u16 = 9;
 /// The oldest protocol that has [`GetPart`](crate::GetPart) and [`ScanFolders`](crate::ScanFolders), for clients and for peers.
 pub const PARTS_SINCE: u16 = 8;
 /// The oldest client protocol that this program speaks.

@@ -27,8 +27,8 @@ use std::hash::Hasher;
 /// - 6: the floors in [`ReadAnswer`](crate::messages::peer::ReadAnswer), [`PageAnswer`](crate::messages::peer::PageAnswer)
 ///   and [`PeerMerge`](crate::messages::peer::PeerMerge); the expiry in [`Forward`](crate::messages::peer::Forward); and everything about
 ///   changes of members, about `register` tables and about datacenters that count separately.
-/// - 7 and 8: each message and field whose documentation names this version.
-pub const PEER_VERSION: u16 = 8;
+/// - 7 to 9: each message and field whose documentation names this version.
+pub const PEER_VERSION: u16 = 9;
 /// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts and parked keys in the states of lanes.
 pub const RULES_SINCE: u16 = 8;
 /// The oldest peer protocol that has abridged sets, and entries of indexes that are written without promises.
