@@ -108,7 +108,7 @@ pub use point_in_time::PointInTime;
 pub use progress::{Lines, Progress, rate};
 pub use render::{Grid, NodeRow, node_rows, render_nodes_table};
 pub use repair::RepairArguments;
-pub use restoration::{COUNTERS_GO_BACK, INEXACT_EXPIRY, Restoration, StoredValue};
+pub use restoration::*;
 pub use ring::RingArguments;
 pub use scrub::ScrubArguments;
 pub use size::parse_size;
