@@ -2,9 +2,13 @@
 
 use quoit_items::{IndexKeys, Item, KeyAttribute, KeyBytes, KeyError, KeySchema, KeyType};
 use quoit_ring::tracking::{Index, IndexDefinition};
-use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
+use quoit_ring::{SchemaKey, SchemaKeyType, SchemaKeys, Table, TableSchema};
+use serde_json::{Map, Value};
 
 use crate::Key;
+
+/// The field of [`TableSchema::settings`] that has the deletion protection. The DynamoDB endpoint writes the same field.
+const PROTECTED: &str = "is_protected";
 
 /// The rules for the items of a table with a schema. Clients and coordinators apply the same ones.
 #[derive(Debug, Clone)]
@@ -98,6 +102,39 @@ pub fn schema_keys(keys: &KeySchema) -> SchemaKeys {
         SchemaKey::new(&attribute.name, key_type)
     };
     SchemaKeys { partition: key(&keys.partition), sort: keys.sort.as_ref().map(key) }
+}
+
+/// Whether a table has deletion protection. Only a table with a schema can have it.
+pub fn is_protected(table: &Table) -> bool {
+    let settings = table.schema.as_deref().and_then(settings_of);
+    settings.is_some_and(|settings| settings.get(PROTECTED) == Some(&Value::Bool(true)))
+}
+
+/// Why the data of a table must not be dropped or replaced as a whole; `None` if the table has no deletion protection.
+pub fn refusal_by_protection(table: &Table) -> Option<String> {
+    let name = &table.name;
+    is_protected(table).then(|| {
+        format!(
+            "the table {name} has deletion protection: turn it off first, with `quoit tables alter {name} \
+             --deletion-protection off` or UpdateTable"
+        )
+    })
+}
+
+/// The schema with deletion protection turned on or off; `None` if its settings are no JSON object.
+pub fn with_protection(schema: &TableSchema, is_on: bool) -> Option<TableSchema> {
+    let mut settings = settings_of(schema)?;
+    settings.insert(PROTECTED.to_owned(), is_on.into());
+    let mut schema = schema.clone();
+    schema.settings = Value::Object(settings).to_string();
+    Some(schema)
+}
+
+fn settings_of(schema: &TableSchema) -> Option<Map<String, Value>> {
+    if schema.settings.is_empty() {
+        return Some(Map::new());
+    }
+    serde_json::from_str(&schema.settings).ok()
 }
 
 /// The refusals of a change of tables that programs must tell apart.

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
+use quoit_protocol::schema::{is_protected, refusal_by_protection};
 use quoit_ring::{
     Bucket, ClusterRecord, DatacentersError, Epoch, Quota, QuotaChange, TableAlteration, TableId,
     TableSchema, WallTime,
@@ -387,7 +388,9 @@ impl<O> PendingChange<O> {
     /// Whether `newest`, which is decided but still being saved, has another state of the table than `record`. Then
     /// `record` must not give the result: the client may have been told of the later state already.
     fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
-        let is_drop = matches!(self.meaning, Meaning::Drop { .. });
+        // The later state matters for a drop only if it may have ended the table's protection.
+        let is_drop = matches!(self.meaning, Meaning::Drop { table, .. }
+            if !record.table_by_id(table).is_some_and(is_protected));
         let Some(name) = self.meaning.table_name().filter(|_| !is_drop) else { return false };
         newest.is_some_and(|newest| newest.table(name) != record.table(name))
     }
@@ -461,6 +464,9 @@ impl<O> PendingChange<O> {
                         None => ChangeResult::UnknownTable,
                     });
                 };
+                if let Some(refusal) = refusal_by_protection(doomed) {
+                    return Err(ChangeResult::Invalid(refusal));
+                }
                 if may_keep_quotas {
                     next.keep_quota(doomed);
                 }
