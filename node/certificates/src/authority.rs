@@ -89,6 +89,14 @@ pub enum AuthorityError {
     /// The file exists already. Choose another place, or remove the file if it is no longer needed.
     #[error("{} exists already and is not overwritten", .0.display())]
     Exists(PathBuf),
+    /// The certificate for HTTPS that exists already lacks a name. Nothing was created.
+    #[error("{} is not valid for {name}: move http.pem, http.key and http-authority.pem away, or choose another directory", path.display())]
+    OtherNames {
+        /// The certificate.
+        path: PathBuf,
+        /// The name that the certificate lacks.
+        name: String,
+    },
     /// There is no authority. Create one, or name its directory.
     #[error("{} does not exist: make an authority with `quoit ca init`, or name its directory", .0.display())]
     Missing(PathBuf),
@@ -154,6 +162,7 @@ impl AuthorityError {
     pub fn is_bad_input(&self) -> bool {
         match self {
             Self::Exists(_)
+            | Self::OtherNames { .. }
             | Self::Missing(_)
             | Self::SecretAsPath
             | Self::NoFile(_)

@@ -10,9 +10,10 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::pki_types::ServerName;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
 
-use super::file::write_new;
+use super::file::{read, write_new};
 use super::{AuthorityError, Issued, validity};
 
 /// File name of the certificate that callers must trust.
@@ -21,10 +22,10 @@ pub const HTTPS_AUTHORITY: &str = "http-authority.pem";
 const STEM: &str = "http";
 
 /// Writes `http.pem`, `http.key` and [`HTTPS_AUTHORITY`], for host names and IP addresses. Returns `false`, and changes
-/// nothing, if all three files exist.
+/// nothing, if all three files exist, and are for these names.
 ///
 /// # Errors
-/// [`AuthorityError::Exists`] if only some of the files exist; [`AuthorityError::HostName`].
+/// [`AuthorityError::Exists`] if only some of the files exist; [`AuthorityError::OtherNames`]; [`AuthorityError::HostName`].
 pub fn create_https(
     directory: &Path,
     names: &[String],
@@ -39,8 +40,16 @@ pub fn create_https(
     let files = [HTTPS_AUTHORITY.to_owned(), format!("{STEM}.pem"), format!("{STEM}.key")];
     let files = files.map(|name| directory.join(name));
     if let Some(existing) = files.iter().find(|file| file.exists()) {
-        let is_complete = files.iter().all(|file| file.exists());
-        return if is_complete { Ok(false) } else { Err(AuthorityError::Exists(existing.clone())) };
+        if !files.iter().all(|file| file.exists()) {
+            return Err(AuthorityError::Exists(existing.clone()));
+        }
+        let pem = read(&files[1])?;
+        return match names.iter().find(|name| !is_valid_for(&pem, name)) {
+            Some(name) => {
+                Err(AuthorityError::OtherNames { path: files[1].clone(), name: name.clone() })
+            }
+            None => Ok(false),
+        };
     }
     let (not_before, not_after) = validity(days, now)?;
     let params = |common_name: &str, names: &[String]| {
@@ -66,6 +75,14 @@ pub fn create_https(
     Ok(true)
 }
 
+/// Whether the first certificate in a PEM text is for a host. A wildcard is checked by one of the hosts for which it stands.
+fn is_valid_for(pem: &str, name: &str) -> bool {
+    let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return false };
+    let Ok(host) = ServerName::try_from(name.replacen('*', "any-host", 1)) else { return false };
+    webpki::EndEntityCert::try_from(&der)
+        .is_ok_and(|certificate| certificate.verify_is_valid_for_subject_name(&host).is_ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -79,7 +96,8 @@ mod tests {
             assert!(matches!(create(wrong), Err(AuthorityError::HostName(_))), "{wrong}");
         }
         assert!(create("*.example.com").unwrap());
-        assert!(!create("::1").unwrap());
+        assert!(!create("*.example.com").unwrap() && !create("db.example.com").unwrap());
+        assert!(matches!(create("::1"), Err(AuthorityError::OtherNames { .. })));
         std::fs::remove_file(directory.path().join("http.key")).unwrap();
         assert!(matches!(create("localhost"), Err(AuthorityError::Exists(_))));
     }
