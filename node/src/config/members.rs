@@ -234,7 +234,16 @@ fn own_member(section: &mut Section<'_>, node: &NodeDraft) -> Option<Member> {
 fn read_cluster_id(section: &mut Section<'_>, tls: Option<&CredentialSource>) -> Option<ClusterId> {
     if section.has("id") {
         let id = section.text("id");
-        return section.parse("id", id);
+        let id: ClusterId = section.parse("id", id)?;
+        // Commands read QUOIT_CLUSTER_ID too, so the variable may be meant for another cluster. The id 0 stands for any cluster.
+        let in_file = section.text_in_file("id").and_then(|text| text.parse::<ClusterId>().ok());
+        if let Some(other) = in_file.filter(|other| *other != id && id != ClusterId(0)) {
+            section.wrong(
+                "id",
+                format!("the file names another cluster, {other}: remove one of the two"),
+            );
+        }
+        return Some(id);
     }
     let (source, found) = match tls? {
         CredentialSource::Files(files) => {

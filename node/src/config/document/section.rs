@@ -57,6 +57,11 @@ impl<'a> Section<'a> {
         }
     }
 
+    /// The text in the file, also if a variable overrides it.
+    pub(crate) fn text_in_file(&mut self, key: &'static str) -> Option<&'a str> {
+        self.found_in_file(key)?.get_ref().as_str()
+    }
+
     /// Reports a setting that is absent.
     pub(crate) fn require(&mut self, key: &'static str, example: &str) {
         if !self.has(key) {

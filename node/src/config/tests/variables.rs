@@ -23,6 +23,13 @@ fn load(more: &[(&str, &str)]) -> Result<Config, ConfigError> {
 }
 
 #[test]
+fn a_variable_must_not_name_another_cluster_than_the_file() {
+    assert!(with(&[("QUOIT_CLUSTER_ID", CLUSTER)]).is_ok());
+    let problems = with(&[("QUOIT_CLUSTER_ID", &CLUSTER.replace('0', "1"))]).unwrap_err();
+    assert!(problems[0].to_string().contains("the file names another cluster"), "{problems:?}");
+}
+
+#[test]
 fn a_variable_has_a_list_with_commas() {
     let contacts = |text| load(&[("QUOIT_CLUSTER_CONTACTS", text)]).map(|it| it.cluster.contacts);
     let both = contacts("127.0.0.1:7101,127.0.0.1:7102").unwrap();
