@@ -12,7 +12,7 @@ mod show;
 
 use clap::{Args, Subcommand};
 use quoit_backup::{Period, inventory, parse_name, verify};
-use quoit_cli::{CommandError, ConnectionOptions, Output, Progress};
+use quoit_cli::{CommandError, ConnectionOptions, Consent, Output, Progress};
 use quoit_client::Client;
 use quoit_protocol::backup::{Inspection, Inventory};
 use quoit_ring::backup::{BackupPolicy, BackupTime};
@@ -70,9 +70,8 @@ struct ScheduleArguments {
     // A text, because clap would repeat a wrong value, which may contain credentials.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     to: String,
-    /// Do not ask before --keep is shortened, or before earlier backups are deleted.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Where `list` and `verify` look.
@@ -113,13 +112,15 @@ pub async fn execute(
 ) -> Result<(), CommandError> {
     let output = Output::new(options.json);
     match arguments.action.as_ref().unwrap_or(&Action::Show) {
-        Action::Schedule(ScheduleArguments { every, keep, to, yes }) => {
+        Action::Schedule(ScheduleArguments { every, keep, to, consent }) => {
             let destination = parse_destination(to)?;
             let policy =
                 BackupPolicy { destination, interval_seconds: every.0, keep_seconds: keep.0 };
             policy.check().map_err(|error| CommandError::BadInput(error.to_string()))?;
-            with_client(options, async |client| schedule::set(client, policy, *yes, output).await)
-                .await
+            with_client(options, async |client| {
+                schedule::set(client, policy, *consent, output).await
+            })
+            .await
         }
         Action::Show => with_client(options, async |it| schedule::show(it, output).await).await,
         Action::Stop => with_client(options, async |it| schedule::stop(it, output).await).await,

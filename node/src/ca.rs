@@ -16,7 +16,7 @@ use quoit_certificates::authority::{
     note_issued, prepare_members, put_renewed, show,
 };
 use quoit_certificates::bearer::UNNAMED;
-use quoit_cli::{CommandError, ConnectionOptions, note, say, write_out};
+use quoit_cli::{CommandError, ConnectionOptions, Output, note, write_out};
 use quoit_client::with_sources;
 use quoit_protocol::rights::{Grant, ParseRoleError, Role};
 use quoit_ring::{Address, ClusterId, NodeId, NodeName, ParseClusterIdError};
@@ -165,6 +165,9 @@ pub enum CaError {
     /// `--cluster-id` is wrong.
     #[error("--cluster-id (or QUOIT_CLUSTER_ID) is wrong")]
     ClusterId(#[from] ParseClusterIdError),
+    /// Two settings, of which neither overrules the other, name different clusters. Nothing was done.
+    #[error("the settings name two clusters: {0}; remove one of them")]
+    TwoClusters(String),
     /// The id belongs to another node, or did. No file was written.
     #[error(
         "{0} was used before, and ids are never used again: choose another one, or leave it out. For a new certificate \
@@ -185,7 +188,7 @@ pub enum CaError {
     /// The system refuses what a connection needs. No file was written.
     #[error("the system refuses what a connection needs")]
     Runtime(#[source] std::io::Error),
-    /// The certificates are in the authority's list, but not all members refuse them yet.
+    /// Not all members refuse the certificates yet.
     #[error("{0}")]
     NotInForce(CommandError),
     /// Standard output cannot be written.
@@ -204,6 +207,7 @@ impl CaError {
             | Self::Config(_)
             | Self::NoAuthority
             | Self::ClusterId(_)
+            | Self::TwoClusters(_)
             | Self::UsedId(_)
             | Self::Client(CommandError::BadInput(_))
             | Self::OtherCluster => true,
@@ -235,32 +239,32 @@ fn parse_role(text: &str) -> Result<Role, Box<dyn Error + Send + Sync>> {
 /// See [`CaError`].
 pub fn run(command: &CaCommand, options: &ConnectionOptions) -> Result<(), CaError> {
     match command {
-        CaCommand::Init(arguments) => Ok(init(arguments)?),
+        CaCommand::Init(arguments) => init(arguments),
         CaCommand::Secret(arguments) => secret::create(arguments, options.json),
         CaCommand::Issue(arguments) => issue(arguments, options),
         CaCommand::Invite(arguments) => invite::invite(arguments, options),
-        CaCommand::Renew(arguments) => Ok(renew(arguments)?),
+        CaCommand::Renew(arguments) => renew(arguments),
         CaCommand::Revoke(arguments) => revoke::revoke(arguments, options),
         CaCommand::Show(arguments) => show_files(arguments, options.json),
         CaCommand::Members(arguments) => members(arguments),
-        CaCommand::Https(arguments) => Ok(https::run(arguments)?),
+        CaCommand::Https(arguments) => https::run(arguments),
     }
 }
 
-fn init(arguments: &InitArguments) -> Result<(), AuthorityError> {
+fn init(arguments: &InitArguments) -> Result<(), CaError> {
     let InitArguments { dir, cluster, days } = arguments;
     let now = SystemTime::now();
     let authority = match cluster {
         Some(cluster) => Authority::create_for(*cluster, dir, *days, now)?,
         None => Authority::create(dir, *days, now)?,
     };
-    say(&format!("cluster {}", authority.cluster()));
+    tell(&format!("cluster {}", authority.cluster()))?;
     note(&format!("authority.pem and authority.key are in {}: keep the key safe", dir.display()));
     Ok(())
 }
 
 fn issue(arguments: &IssueArguments, options: &ConnectionOptions) -> Result<(), CaError> {
-    let authority = secret::authority(arguments.dir.as_deref(), options)?;
+    let (authority, options) = secret::authority(arguments.dir.as_deref(), options)?;
     let (subject, stem) = match (arguments.node, &arguments.node_name) {
         (Some(node), _) => (Subject::Node(node), "node"),
         (None, Some(name)) => (Subject::Named(name.clone(), None), "node"),
@@ -298,7 +302,7 @@ fn issue(arguments: &IssueArguments, options: &ConnectionOptions) -> Result<(), 
     Ok(())
 }
 
-fn renew(arguments: &RenewArguments) -> Result<(), AuthorityError> {
+fn renew(arguments: &RenewArguments) -> Result<(), CaError> {
     let authority = Authority::open(&arguments.dir)?;
     let former = arguments.former.as_deref().unwrap_or(&arguments.dir);
     // Sign all certificates before any file is replaced: if one is refused, none changes.
@@ -309,7 +313,12 @@ fn renew(arguments: &RenewArguments) -> Result<(), AuthorityError> {
         .collect::<Result<Vec<_>, _>>()?;
     for (path, renewed) in arguments.certificates.iter().zip(renewed) {
         put_renewed(path, &renewed)?;
-        say(&format!("renewed {}: {}, serial {}", path.display(), renewed.subject, renewed.serial));
+        tell(&format!(
+            "renewed {}: {}, serial {}",
+            path.display(),
+            renewed.subject,
+            renewed.serial
+        ))?;
     }
     Ok(())
 }
@@ -336,7 +345,16 @@ fn members(arguments: &MembersArguments) -> Result<(), CaError> {
     let members = Config::load_members(&arguments.config)?;
     let directory: &Path = &arguments.dir;
     let prepared = prepare_members(directory, &members, arguments.one_host, SystemTime::now())?;
-    say(&format!("cluster {}", prepared.cluster));
-    prepared.made.iter().for_each(|place| say(&format!("made {}", place.display())));
-    Ok(())
+    tell(&format!("cluster {}", prepared.cluster))?;
+    prepared.made.iter().try_for_each(|place| tell(&format!("made {}", place.display())))
+}
+
+/// Writes a line about what a command has done.
+fn tell(line: &str) -> Result<(), CaError> {
+    Output::new(false).of_change().text(&format!("{line}\n")).map_err(CaError::Output)
+}
+
+/// Like [`tell`], for `--json`.
+fn tell_json(document: &serde_json::Value) -> Result<(), CaError> {
+    Output::new(true).of_change().json(document).map_err(CaError::Output)
 }

@@ -186,6 +186,7 @@ fn main() -> ExitCode {
     if cfg!(not_optimised) && arguments.command.shows_speed() {
         note(concat!("this build is ", env!("BUILD")));
     }
+    arguments.connection.drop_overruled_contacts();
     if arguments.command.is_client()
         && let Err(error) = ca::identify(&mut arguments.connection)
     {
@@ -408,9 +409,8 @@ fn not_done(error: impl Into<Box<dyn Error>>) -> CommandError {
 
 fn ca_failure(error: CaError) -> CommandError {
     match error {
-        CaError::NotInForce(CommandError::Unknown(_)) => {
-            CommandError::Unknown(with_sources(&error))
-        }
+        CaError::NotInForce(CommandError::Unknown(_))
+        | CaError::Output(CommandError::Unknown(_)) => CommandError::Unknown(with_sources(&error)),
         _ if error.is_bad_input() => bad_input(error),
         _ => not_done(error),
     }

@@ -22,9 +22,9 @@ pub(crate) fn up(options: &UpOptions) -> Result<(), CommandError> {
 
 async fn run_cluster(options: &UpOptions) -> Result<(), CommandError> {
     let prepared = prepare(options).map_err(up_failure)?;
-    // Without --client, a command uses QUOIT_CLIENT. Another terminal may not have the same value.
+    // Without --client, a command follows the variables. Another terminal may not have the same ones.
     let is_default = options.directory == Path::new(UP_DIRECTORY);
-    if !is_default || std::env::var_os("QUOIT_CLIENT").is_some() {
+    if !is_default || quoit_cli::names_cluster_in_variables() {
         command::suggest_client(command::client_in(&prepared.client_directory));
     }
     let program = std::env::current_exe().map_err(not_done)?;

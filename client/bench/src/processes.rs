@@ -135,10 +135,7 @@ impl Worker {
         };
         let program = std::env::current_exe().map_err(|error| failed("has no program", error))?;
         let mut command = Command::new(program);
-        command.arg("--client").arg(&options.client_directory).args(options.contact_arguments());
-        if let Some(timeout_ms) = options.timeout_ms {
-            command.args(["--timeout-ms", &timeout_ms.to_string()]);
-        }
+        command.args(options.to_arguments());
         command.args(["bench", "worker", "--threads", &parameters.threads.to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         // Ctrl-C on the terminal is for this process alone, which then stops the workers.

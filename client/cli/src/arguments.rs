@@ -1,5 +1,7 @@
 //! Arguments that several commands share: connection, keys and consistency levels.
 
+mod origins;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,6 +14,7 @@ use quoit_client::{
     Throttling,
 };
 
+pub use self::origins::{Origin, Origins};
 use crate::command;
 use crate::failure::{CommandError, one_line};
 
@@ -19,12 +22,20 @@ use crate::failure::{CommandError, one_line};
 const CLIENT_DIRECTORY: &str = "quoit-data/client";
 /// Environment variable that names the directory with `client.toml`.
 const CLIENT_VARIABLE: &str = "QUOIT_CLIENT";
+/// Environment variable that names the file with the cluster's secret.
+const SECRET_VARIABLE: &str = "QUOIT_SECRET_FILE";
+/// Environment variable that names the addresses of nodes.
+const CONTACT_VARIABLE: &str = "QUOIT_CONTACT";
 /// Environment variable that names the datacenter of the client.
 const DATACENTER_VARIABLE: &str = "QUOIT_DATACENTER";
 
 /// Options of all commands: how to reach the cluster, and the output format.
 #[derive(Debug, Clone, Args)]
 pub struct ConnectionOptions {
+    // This comes first, because the other fields take their values out of the matches.
+    /// How the user has named the options that choose the cluster.
+    #[command(flatten)]
+    pub origins: Origins,
     /// The directory with client.toml, or the directory of `quoit up`.
     #[arg(
         long = "client",
@@ -35,13 +46,13 @@ pub struct ConnectionOptions {
     )]
     pub client_directory: PathBuf,
     /// The secret of the cluster's nodes, in place of --client. The command then acts as an administrator.
-    #[arg(long, value_name = "FILE", env = "QUOIT_SECRET_FILE", global = true)]
+    #[arg(long, value_name = "FILE", env = SECRET_VARIABLE, global = true)]
     pub secret_file: Option<PathBuf>,
     /// The address of a node, or a name for several (may be repeated) [default: the contact points of client.toml].
     #[arg(
         long,
         value_name = "HOST:PORT",
-        env = "QUOIT_CONTACT",
+        env = CONTACT_VARIABLE,
         value_delimiter = ',',
         value_parser = parse_address,
         global = true
@@ -145,14 +156,40 @@ impl ConnectionOptions {
         Ok(builder.name(format!("quoit {}", env!("CARGO_PKG_VERSION"))))
     }
 
-    /// Whether the credentials follow from the secret. A client's directory comes first if one is named: the secret may
-    /// be in the environment for other commands.
+    /// Whether the credentials follow from the secret. If a client's directory is named in the same way, it comes first: its role
+    /// may be a lesser one, and the secret may be there for `quoit ca`.
     pub fn uses_secret(&self) -> bool {
-        self.secret_file.is_some() && self.client_directory == Path::new(CLIENT_DIRECTORY)
+        self.origins.secret > self.origins.client
+    }
+
+    /// Forgets the addresses in a variable if `--client` names a directory, which has its own. The variable may lead to a copy of
+    /// the cluster, which accepts the same certificates.
+    pub fn drop_overruled_contacts(&mut self) {
+        if self.origins.client == Origin::CommandLine && self.origins.contact == Origin::Variable {
+            self.contact.clear();
+        }
+    }
+
+    /// The cluster of the client's directory; `None` if the directory cannot be used, which [`Self::connect`] then reports.
+    pub fn cluster_of_directory(&self) -> Option<ClusterId> {
+        let builder = ClientBuilder::from_directory(self.directory()).ok()?;
+        Some(builder.for_founding().ok()?.0.cluster())
+    }
+
+    /// The options by which another process of this program connects as this one does.
+    pub fn to_arguments(&self) -> Vec<OsString> {
+        let mut arguments = Vec::new();
+        if !self.uses_secret() {
+            arguments.extend(["--client".into(), self.client_directory.clone().into()]);
+        }
+        arguments.extend(self.contact_arguments());
+        arguments.extend(self.datacenter.iter().map(|name| format!("--datacenter={name}").into()));
+        arguments.extend(self.timeout_ms.map(|ms| format!("--timeout-ms={ms}").into()));
+        arguments
     }
 
     /// The options by which another process reaches the same cluster, beside `--client`.
-    pub fn contact_arguments(&self) -> Vec<OsString> {
+    fn contact_arguments(&self) -> Vec<OsString> {
         let secret_file = self.secret_file.iter().filter(|_| self.uses_secret());
         let cluster_id = self.cluster_id.iter().filter(|_| self.uses_secret());
         let options = secret_file
@@ -178,8 +215,13 @@ impl ConnectionOptions {
     /// Returns the beginning of a command that a message suggests: the program, and `--client DIR` if the command would
     /// otherwise reach another cluster.
     pub(crate) fn program(&self) -> String {
-        let implied = std::env::var_os(CLIENT_VARIABLE).unwrap_or_else(|| CLIENT_DIRECTORY.into());
-        let program = program_for(&self.client_directory, Path::new(&implied));
+        let program = match self.origins.client {
+            Origin::CommandLine if names_cluster_in_variables() => {
+                command::client_in(&self.client_directory)
+            }
+            Origin::CommandLine => program_for(&self.client_directory, Path::new(CLIENT_DIRECTORY)),
+            Origin::Variable | Origin::Default => command::program().to_owned(),
+        };
         let arguments = self.contact_arguments();
         let words = arguments.iter().map(|it| command::word(&it.to_string_lossy()).into_owned());
         std::iter::once(program).chain(words).collect::<Vec<_>>().join(" ")
@@ -189,6 +231,13 @@ impl ConnectionOptions {
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout_ms.map(Duration::from_millis)
     }
+}
+
+/// Whether variables lead a command without options away from the default directory.
+pub fn names_cluster_in_variables() -> bool {
+    [CLIENT_VARIABLE, SECRET_VARIABLE, CONTACT_VARIABLE]
+        .iter()
+        .any(|it| std::env::var_os(it).is_some())
 }
 
 /// Parses the address of a node.
@@ -342,6 +391,7 @@ mod tests {
         fs::write(&file, "").expect("it is ours");
         for named in [made_by_up.path(), &client, &file] {
             let options = ConnectionOptions {
+                origins: Origins::default(),
                 client_directory: named.to_owned(),
                 secret_file: None,
                 contact: Vec::new(),

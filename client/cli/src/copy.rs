@@ -22,7 +22,7 @@ use quoit_client::Client;
 use serde_json::json;
 
 use self::folder::Unfinished;
-use self::plan::{End, Place};
+use self::plan::{End, Place, Plan};
 use self::transfer::Transfers;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
@@ -44,7 +44,7 @@ pub struct CopyArguments {
     source: OsString,
     /// A file, a folder, quoit://BUCKET/KEY, or - for standard output. After a slash, the source keeps its name.
     target: OsString,
-    /// Copy all that is in the source folder into the target folder.
+    /// Copy all that is in the source folder into the target folder. Symbolic links in a source folder are followed.
     #[arg(long, short)]
     recursive: bool,
     /// The media type of new objects, such as image/jpeg [default: by the extension of each file].
@@ -61,7 +61,9 @@ pub(crate) async fn run(
         Place::open(client, &arguments.source).await?,
         Place::open(client, &arguments.target).await?,
     );
-    let jobs = plan::jobs(&source, &target, arguments.recursive).await?;
+    let Plan { jobs, left_out } = plan::plan(&source, &target, arguments.recursive).await?;
+    left_out.iter().for_each(|error| note(&format!("quoit: {error}")));
+    let wanted = (jobs.len() + left_out.len()) as u64;
     let transfers = Transfers {
         content_type: arguments.content_type.clone(),
         unfinished: Unfinished::default(),
@@ -72,7 +74,7 @@ pub(crate) async fn run(
     }
     let mut progress = Progress::new("copy", jobs.iter().map(|job| job.size).sum());
     let mut outcomes = stream::iter(&jobs).map(|job| transfers.run(job)).buffer_unordered(AT_ONCE);
-    let (mut copied, mut bytes, mut skipped, mut in_a_row, mut failures) = (0, 0, 0, 0, Vec::new());
+    let (mut copied, mut bytes, mut skipped, mut in_a_row, mut failures) = (0, 0, 0, 0, left_out);
     while in_a_row < FAILURES_MAX {
         progress.set(transfers.done.load(Ordering::Relaxed), 0);
         let Ok(next) = tokio::time::timeout(PROGRESS_INTERVAL, outcomes.next()).await else {
@@ -82,7 +84,7 @@ pub(crate) async fn run(
             None => break,
             Some(Ok(Some(size))) => (copied, bytes, in_a_row) = (copied + 1, bytes + size, 0),
             Some(Ok(None)) => (skipped, in_a_row) = (skipped + 1, 0),
-            Some(Err(error)) if jobs.len() == 1 => return Err(error),
+            Some(Err(error)) if wanted == 1 => return Err(error),
             Some(Err(error)) => {
                 progress.note(&format!("quoit: {error}"));
                 in_a_row += usize::from(!matches!(error, CommandError::BadInput(_)));
@@ -91,7 +93,7 @@ pub(crate) async fn run(
         }
     }
     progress.finish();
-    let (seconds, left) = (progress.seconds(), jobs.len() as u64 - copied - skipped);
+    let (seconds, left) = (progress.seconds(), wanted - copied - skipped);
     if jobs.iter().any(|job| matches!(job.target, End::Standard)) {
         // The output is the object.
     } else if output.is_json() {

@@ -14,9 +14,10 @@ use quoit_ring::{NodeId, bytes_text};
 use serde_json::{Value, json};
 
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
 use crate::members::{MemberName, member_ids};
-use crate::output::{Output, note, require_word};
+use crate::output::{Output, note};
 use crate::progress::Lines;
 use crate::render::Grid;
 use crate::repair::losses::Losses;
@@ -52,9 +53,8 @@ enum DisksCommand {
         node: MemberName,
         /// The path of the directory, as `quoit disks` shows it.
         directory: String,
-        /// Do not ask for confirmation.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Move shards until each directory of a member has its share.
     ///
@@ -73,10 +73,10 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let (answers, output) = match &arguments.command {
         None => (ask_all(client).await?, output),
-        Some(DisksCommand::Replace { node, directory, yes }) => {
+        Some(DisksCommand::Replace { node, directory, consent }) => {
             let node = node.id(client).await?;
             (
-                Answers::from([(node, Ok(replace(client, node, directory, *yes).await?))]),
+                Answers::from([(node, Ok(replace(client, node, directory, *consent).await?))]),
                 output.of_change(),
             )
         }
@@ -111,7 +111,7 @@ async fn replace(
     client: &Client,
     node: NodeId,
     directory: &str,
-    yes: bool,
+    consent: Consent,
 ) -> Result<Disks, CommandError> {
     let before = client.disks(node, DisksAction::List).await?;
     // The node refuses a directory that it does not have, or that works.
@@ -121,13 +121,8 @@ async fn replace(
     if let Some(failed) = listed.filter(|it| it.problem.is_some()) {
         let risk = Losses::ask(client).await.of_directory(node, failed);
         consequences = format!("{consequences}; {risk}");
-        if yes {
-            note(&risk);
-        }
     }
-    if !yes {
-        require_word(CONFIRMATION, &consequences).map_err(|it| it.prefixed("not replaced"))?;
-    }
+    consent.require(client, &consequences, CONFIRMATION)?;
     let after = match client.disks(node, DisksAction::Replace(directory.to_owned())).await {
         // The node may have stopped before its answer was sent.
         Ok(_) | Err(MembersError::Unknown { .. }) => wait_for_start(client, &before).await?,

@@ -14,6 +14,7 @@ use quoit_ring::ClusterRecord;
 use serde_json::json;
 
 use self::query::QueryArguments;
+use crate::consent::Consent;
 use crate::failure::{CommandError, one_line};
 use crate::output::{Output, note};
 use crate::progress::Lines;
@@ -37,7 +38,12 @@ enum Action {
         table: Option<String>,
     },
     /// Drop an index. The items stay.
-    Drop(NamedIndex),
+    Drop {
+        #[command(flatten)]
+        index: NamedIndex,
+        #[command(flatten)]
+        consent: Consent,
+    },
     Query(QueryArguments),
     /// Compare an index with its table. The exit code is 1 if entries are missing, surplus or wrong.
     ///
@@ -89,7 +95,9 @@ pub(crate) async fn run(
     match &arguments.action {
         Action::Create(arguments) => create(client, arguments, output.of_change()).await,
         Action::List { table } => list(client, table.as_deref(), output).await,
-        Action::Drop(index) => drop_index(client, index, output.of_change()).await,
+        Action::Drop { index, consent } => {
+            drop_index(client, index, *consent, output.of_change()).await
+        }
         Action::Query(arguments) => query::run(client, arguments, output).await,
         Action::Verify(index) => verify::run(&index.find(client).await?, output).await,
     }
@@ -165,9 +173,15 @@ async fn wait(client: &Client, table: &str, name: &str) -> Result<(), CommandErr
 async fn drop_index(
     client: &Client,
     index: &NamedIndex,
+    consent: Consent,
     output: Output,
 ) -> Result<(), CommandError> {
     let table = tables::find(client, &index.table).await?;
+    let loss = format!(
+        "the index {} of the table {} will be lost, and its queries will fail",
+        index.name, index.table
+    );
+    consent.require(client, &loss, &index.name)?;
     client.change_tracking(table.name(), [TrackingChange::DropIndex(index.name.clone())]).await?;
     let text = format!("the index {} of the table {} is dropped", index.name, index.table);
     output.tell(&json!({ "table": index.table, "dropped": index.name }), &text)

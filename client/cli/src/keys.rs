@@ -1,7 +1,6 @@
 //! `quoit keys`: lists the keys of a table.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 
 use clap::Args;
 use quoit_admin::{Notation, safe_text};
@@ -9,13 +8,15 @@ use quoit_client::{Client, Key};
 
 use crate::arguments::{ReadLevelArguments, to_bytes};
 use crate::failure::CommandError;
-use crate::output::{Output, json_line};
+use crate::output::{Output, json_line, key_cell};
 use crate::tables;
 
 /// List the keys of a table.
 ///
 /// Each line has a key and, if the item has one, a tab and the sort key. The keys are in no particular order.
 /// This reads the whole table, with its values, or as much as --limit needs.
+///
+/// Tabs and line breaks in keys are written as \u0009 and \u000a. --json has the exact keys.
 #[derive(Debug, Args)]
 pub struct KeysArguments {
     /// The table.
@@ -41,8 +42,6 @@ pub(crate) async fn list(
         crate::buckets::require_values(table.definition())?;
     }
     let notation = Notation::of(table.definition());
-    // Programs need the keys unchanged.
-    let escapes = notation.schema().is_some() && io::stdout().is_terminal();
     let prefix = to_bytes(arguments.prefix.clone().unwrap_or_default());
     let mut left = arguments.limit.unwrap_or(u64::MAX);
     let mut pages = table.export();
@@ -56,7 +55,6 @@ pub(crate) async fn list(
                 break;
             }
             left -= 1;
-            let key = if escapes && !output.is_json() { escaped(&key) } else { key };
             put_line(&mut text, &key, output.is_json());
         }
         output.bytes(&text)?;
@@ -75,10 +73,10 @@ fn put_line(text: &mut Vec<u8>, key: &Key, is_json: bool) {
         text.extend(json_line(&Notation::default().key_json(key).into()).into_bytes());
         return;
     }
-    text.extend_from_slice(&key.partition);
+    text.extend(key_cell(&key.partition));
     if !key.sort.is_empty() {
         text.push(b'\t');
-        text.extend_from_slice(&key.sort);
+        text.extend(key_cell(&key.sort));
     }
     text.push(b'\n');
 }

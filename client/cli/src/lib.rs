@@ -24,6 +24,7 @@ mod arguments;
 mod buckets;
 mod change;
 mod clock;
+mod consent;
 mod copy;
 pub mod decoding;
 mod definitions;
@@ -74,11 +75,13 @@ pub use quoit_admin::{
 
 pub use access::{AccessArguments, TokenArguments, change_access, restore_access};
 pub use arguments::{
-    ConnectionOptions, KeyArguments, LevelArguments, ReadLevelArguments, parse_address,
+    ConnectionOptions, KeyArguments, LevelArguments, Origin, Origins, ReadLevelArguments,
+    names_cluster_in_variables, parse_address,
 };
 pub use buckets::BucketsArguments;
 pub use change::AddArguments;
 pub use clock::utc_text;
+pub use consent::Consent;
 pub use copy::CopyArguments;
 pub use definitions::Definitions;
 pub use disks::DisksArguments;
@@ -103,7 +106,7 @@ pub use members::{
     ShardsArguments,
 };
 pub use order::Order;
-pub use output::{Output, confirm, note, say, say_words, write_out};
+pub use output::{Output, note, say, say_words, write_out};
 pub use point_in_time::PointInTime;
 pub use progress::{Lines, Progress, rate};
 pub use render::{Grid, NodeRow, node_rows, render_nodes_table};

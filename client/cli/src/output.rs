@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-use quoit_admin::{list_text, safe_json};
+use quoit_admin::{list_text, safe_json, safe_text};
 use quoit_ring::NodeId;
 use serde_json::Value;
 
@@ -36,7 +36,7 @@ impl Output {
 
     /// Writes a JSON document on one line.
     pub fn json(self, value: &Value) -> Result<(), CommandError> {
-        self.bytes(json_line(value).as_bytes())
+        self.report(&json_line(value))
     }
 
     /// Reports what a command has done: to programs as a document, and to people as a note.
@@ -58,25 +58,40 @@ impl Output {
 
     /// Writes text for people. On a terminal, lines that are too long are broken between words.
     pub fn text(self, text: &str) -> Result<(), CommandError> {
+        let text = &safe_lines(text.as_bytes());
         match terminal::output_width() {
-            Some(width) => self.bytes(wrapped(text, width).as_bytes()),
-            None => self.bytes(text.as_bytes()),
+            Some(width) => self.report(&wrapped(text, width)),
+            None => self.report(text),
+        }
+    }
+
+    /// A reader that has closed the pipe must not end the command here: the exit code may still have to say that the command failed.
+    fn report(self, text: &str) -> Result<(), CommandError> {
+        match self.raw(text.as_bytes()) {
+            Err(CommandError::OutputClosed) => Ok(()),
+            result => result,
         }
     }
 
     /// Replaces the content of the terminal with a text. Without a terminal, appends the text to the output.
     pub(crate) fn redraw(self, text: &str) -> Result<(), CommandError> {
+        let text = &safe_lines(text.as_bytes());
         match terminal::output_size() {
             Some(size) => {
                 let screen = terminal::screen(&wrapped(text, size.width), size.height);
-                self.bytes(screen.as_bytes())
+                self.raw(screen.as_bytes())
             }
             None => self.bytes(text.as_bytes()),
         }
     }
 
-    /// Writes bytes unchanged.
+    /// Writes stored bytes: unchanged to a file or a pipe, and as text to a terminal. Fails with
+    /// [`CommandError::OutputClosed`] once nobody reads them, which ends a listing.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), CommandError> {
+        self.raw(&for_stream(bytes, &io::stdout()))
+    }
+
+    fn raw(self, bytes: &[u8]) -> Result<(), CommandError> {
         let mut stdout = io::stdout().lock();
         stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| self.failure(error))
     }
@@ -90,7 +105,7 @@ impl Output {
         }
     }
 
-    /// Writes a value unchanged. On a terminal, ends the line if the value does not, so that the prompt starts
+    /// Like [`Self::bytes`], for a value. On a terminal, ends the line if the value does not, so that the prompt starts
     /// on a new line.
     pub(crate) fn value(self, value: &[u8]) -> Result<(), CommandError> {
         self.bytes(value)?;
@@ -107,12 +122,51 @@ pub(crate) fn json_line(value: &Value) -> String {
     safe_json(value.to_string()) + "\n"
 }
 
+/// Returns stored bytes as they may be written to a stream: unchanged, unless the stream is a terminal.
+pub(crate) fn for_stream<'a>(bytes: &'a [u8], stream: &impl IsTerminal) -> Cow<'a, [u8]> {
+    if stream.is_terminal() { safe_lines(bytes).into_bytes().into() } else { bytes.into() }
+}
+
+/// Returns a key as a cell of a line of standard output. Tabs and line breaks separate cells and lines, so they are always escaped:
+/// a script would take the rest of the key for another key. `--json` has the exact keys.
+pub(crate) fn key_cell(key: &[u8]) -> Vec<u8> {
+    let mut cell = Vec::with_capacity(key.len());
+    for &byte in key {
+        match byte {
+            b'\t' | b'\n' => cell.extend(format!("\\u{byte:04x}").into_bytes()),
+            _ => cell.push(byte),
+        }
+    }
+    cell
+}
+
+/// Returns a value as the last cell of a line of standard output. Files and pipes get the value unchanged.
+pub(crate) fn value_cell(value: &[u8]) -> Cow<'_, [u8]> {
+    if io::stdout().is_terminal() { key_cell(value).into() } else { value.into() }
+}
+
+/// Escapes all that would control a terminal, except tabs and line ends, and all bytes that are no UTF-8.
+pub(crate) fn safe_lines(bytes: &[u8]) -> String {
+    let mut safe = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for part in chunk.valid().split_inclusive(['\t', '\n']) {
+            let text = part.strip_suffix("\r\n").or_else(|| part.strip_suffix(['\t', '\n']));
+            let (text, end) = part.split_at(text.unwrap_or(part).len());
+            safe.push_str(&safe_text(text));
+            safe.push_str(end);
+        }
+        safe.extend(chunk.invalid().iter().map(|byte| format!("\\x{byte:02x}")));
+    }
+    safe
+}
+
 /// Prints a message for people to standard error. On a terminal, lines that are too long are broken between
 /// words.
 pub fn note(text: &str) {
+    let text = safe_lines(text.as_bytes());
     let text = match terminal::notes_width() {
-        Some(width) => Cow::Owned(wrapped(text, width)),
-        None => Cow::Borrowed(text),
+        Some(width) => wrapped(&text, width),
+        None => text,
     };
     // If standard error is closed, the message is lost: there is no other place for it.
     let _ = writeln!(io::stderr(), "{text}");
@@ -127,7 +181,7 @@ pub(crate) fn note_silent(nodes: &[NodeId]) {
 
 /// Asks the user to type `expected`, and returns whether that was typed. Returns `None` without asking if standard
 /// input is not a terminal.
-pub fn confirm(question: &str, expected: &str) -> Option<bool> {
+pub(crate) fn confirm(question: &str, expected: &str) -> Option<bool> {
     if !io::stdin().is_terminal() {
         return None;
     }
@@ -137,20 +191,10 @@ pub fn confirm(question: &str, expected: &str) -> Option<bool> {
     Some(read.is_ok() && line.trim() == expected)
 }
 
-/// Shows the consequences of a step, and fails unless the user types `word` on a terminal. Programs must pass `--yes` instead.
-pub(crate) fn require_word(word: &str, consequences: &str) -> Result<(), CommandError> {
-    let refusal = match confirm(&format!("{consequences}; type `{word}` to continue:"), word) {
-        Some(true) => return Ok(()),
-        Some(false) => format!("the word that was typed is not `{word}`"),
-        None => format!("{consequences}; to confirm, add --yes"),
-    };
-    Err(CommandError::BadInput(refusal))
-}
-
 /// Prints a line to standard output, and ignores errors: for commands that continue if nobody reads their
 /// output.
 pub fn say(text: &str) {
-    let _ = writeln!(io::stdout(), "{text}");
+    let _ = writeln!(io::stdout(), "{}", safe_lines(text.as_bytes()));
 }
 
 /// Like [`say`], for words and lists. On a terminal, lines that are too long are broken between words. Commands that
@@ -174,6 +218,16 @@ pub fn write_out(bytes: &[u8]) -> Result<(), CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_tabs_and_line_ends_reach_a_terminal_as_controls() {
+        assert_eq!(safe_lines("a\tkäse\r\nb\n".as_bytes()), "a\tkäse\r\nb\n");
+        assert_eq!(
+            safe_lines(b"\x1b[2J\rover\x07\x9b1m\n"),
+            "\\u001b[2J\\u000dover\\u0007\\x9b1m\n"
+        );
+        assert_eq!(key_cell(b"a\nb\tc\xff"), b"a\\u000ab\\u0009c\xff");
+    }
 
     #[test]
     fn a_change_may_be_done_although_its_result_cannot_be_written() {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use quoit_admin::{bytes_text, count_of, count_text};
 
-use crate::output::note;
+use crate::output::{note, safe_lines};
 use crate::terminal;
 
 /// How often a line is printed if standard error is not a terminal.
@@ -134,7 +134,7 @@ impl Lines {
     /// Replaces the text.
     pub fn set(&mut self, text: &str) {
         if let Some(bar) = &self.bar {
-            bar.set_message(text.to_owned());
+            bar.set_message(safe_lines(text.as_bytes()));
         } else if self.shown_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
             self.shown_at = Some(Instant::now());
             note(text);

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use comfy_table::{CellAlignment, Table, presets};
+use quoit_admin::safe_text;
 use quoit_ring::{ClusterRecord, NodeId, Zone};
 
 use crate::terminal::{self, text_width};
@@ -79,9 +80,9 @@ impl Grid {
         Self { expendable: columns.to_vec(), ..self }
     }
 
-    /// Adds a row. It must have as many cells as there are headings.
+    /// Adds a row. It must have as many cells as there are headings. Control characters in them are escaped.
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().collect());
+        self.rows.push(cells.into_iter().map(|cell| safe_text(&cell).into_owned()).collect());
     }
 
     /// Returns the table's lines. `comfy_table` puts a blank before each cell and pads the last one; those

@@ -14,9 +14,10 @@ use serde_json::{Value, json};
 
 use self::losses::Losses;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
 use crate::members::MemberName;
-use crate::output::{Output, confirm, note};
+use crate::output::Output;
 
 /// The word that the user types to accept a loss.
 const CONFIRMATION: &str = "accept";
@@ -24,7 +25,7 @@ const CONFIRMATION: &str = "accept";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of requests for the node's status after a loss was accepted. Then the command prints the last
 /// answer.
-const POLLS_MAX: u32 = 30;
+const POLLS_MAX: u32 = 100;
 
 /// Show whether replicas are in sync, compare them now, or accept a loss of data.
 #[derive(Debug, Args)]
@@ -44,8 +45,7 @@ enum RepairAction {
     /// Data that the other replicas have lost too is then gone for good. If members were removed from the cluster
     /// before, make sure that they are off.
     ///
-    /// The feeds of the tables concerned end, and their indexes are built anew. The command first says what is given up,
-    /// and asks for confirmation if it runs on a terminal.
+    /// The feeds of the tables concerned end, and their indexes are built anew. The command first says what is given up.
     AcceptLoss(AcceptLossArguments),
 }
 
@@ -56,9 +56,8 @@ struct AcceptLossArguments {
     node: MemberName,
     #[command(flatten)]
     selection: VnodeSelection,
-    /// Do not ask for confirmation on a terminal.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 #[derive(Debug, Args)]
@@ -94,14 +93,8 @@ async fn accept_loss(
     let node = arguments.node.id(client).await?;
     let vnode = vnode_of(client, arguments.selection.vnode)?;
     if client.record().member(node).is_some() {
-        note(&Losses::ask(client).await.of_acceptance(node, vnode));
-        let question = format!("this cannot be undone; type `{CONFIRMATION}` to continue:");
-        // Without a terminal, the name of the command is the confirmation: scripts rely on that.
-        if !arguments.yes && confirm(&question, CONFIRMATION) == Some(false) {
-            return Err(CommandError::BadInput(format!(
-                "no loss was accepted: the word that was typed is not `{CONFIRMATION}`"
-            )));
-        }
+        let loss = Losses::ask(client).await.of_acceptance(node, vnode);
+        arguments.consent.require(client, &loss, CONFIRMATION)?;
     }
     let mut status = client.accept_loss(node, vnode).await.map_err(to_command_error)?;
     // The node stores the decision after it has answered, so ask until its status shows the change.
@@ -116,10 +109,18 @@ async fn accept_loss(
         status = client.status(node).await.map_err(to_command_error)?;
     }
     if output.is_json() {
-        output.json(&recovery_json(&status))
+        output.json(&recovery_json(&status))?;
     } else {
-        output.text(&render_recovery(&status))
+        output.text(&render_recovery(&status))?;
     }
+    // With `--vnode`, the number stays as it is if that virtual node has lost nothing.
+    if vnode.is_none() && status.recovering_vnodes > 0 {
+        return Err(CommandError::Unknown(format!(
+            "{node} has the order, but does not count everywhere yet: `{} status` says what it waits for",
+            command::client()
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the virtual node with this number, if the ring has it.

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use self::gaps::{Gaps, gap_text, part_gaps};
 use crate::clock;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
 use crate::members::member_ids;
 use crate::output::{Output, note};
@@ -60,6 +61,8 @@ enum Action {
     Delete {
         /// The snapshot's name.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -73,7 +76,9 @@ pub(crate) async fn run(
             create(client, name, *allow_missing, output.of_change()).await
         }
         Action::List => list(client, output).await,
-        Action::Delete { name } => delete(client, name, output.of_change()).await,
+        Action::Delete { name, consent } => {
+            delete(client, name, *consent, output.of_change()).await
+        }
     }
 }
 
@@ -362,6 +367,10 @@ fn report(
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let answers =
         Answers::ask(client, member_ids(client), &SnapshotAction::List).await.allowed()?;
+    if answers.nodes.is_empty() {
+        answers.note_silent();
+        return Err(CommandError::NotDone("no node answers".to_owned()));
+    }
     let gaps = Gaps::ask(client, answers.nodes.keys().copied()).await;
     let mut partial = Vec::new();
     for name in answers.names() {
@@ -375,9 +384,6 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
         return output.json(&json);
     }
     answers.note_silent();
-    if answers.nodes.is_empty() {
-        return Err(CommandError::NotDone("no node answers".to_owned()));
-    }
     let partial: String = partial.into_iter().map(|text| text + "\n").collect();
     output.text(&(render(&answers, clock::now_ms()) + &gaps.render() + &partial))
 }
@@ -461,7 +467,12 @@ fn info_json(node: NodeId, info: &SnapshotInfo) -> Value {
     })
 }
 
-async fn delete(client: &Client, name: &str, output: Output) -> Result<(), CommandError> {
+async fn delete(
+    client: &Client,
+    name: &str,
+    consent: Consent,
+    output: Output,
+) -> Result<(), CommandError> {
     let existing =
         Answers::ask(client, member_ids(client), &SnapshotAction::List).await.allowed()?;
     let found: Vec<NodeId> = existing.named(name).into_keys().collect();
@@ -470,6 +481,10 @@ async fn delete(client: &Client, name: &str, output: Output) -> Result<(), Comma
             "no node has a snapshot {name}; `{quoit} snapshot list` shows those that there are",
             quoit = command::client()
         )));
+    }
+    if !found.is_empty() {
+        let loss = format!("the snapshot {name} will be lost for good, on {}", list_text(&found));
+        consent.require(client, &loss, name)?;
     }
     let action = SnapshotAction::Delete { name: name.to_owned() };
     let deleted = Answers::ask(client, found, &action).await.allowed()?;

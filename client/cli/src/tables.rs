@@ -2,6 +2,7 @@
 
 mod creation;
 mod feeds;
+mod losses;
 pub(crate) mod quotas;
 mod recovery;
 pub(crate) mod replicas;
@@ -10,6 +11,7 @@ mod tidying;
 
 use std::sync::Arc;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quoit_admin::{
     ClusterView, bytes_text, count_text, datacenters_json, feed_json, index_json, list_text,
@@ -19,16 +21,18 @@ use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
 };
+use quoit_protocol::schema::{is_protected, refusal_by_protection};
 use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, NodeId, Table, WallTime};
 use serde_json::{Value, json};
 
 use crate::clock::now_ms;
 use crate::command;
+use crate::consent::Consent;
 use crate::duration::{ParseTimeToLiveError, TimeToLive, compact};
 use crate::failure::CommandError;
 use crate::members::stage_replicas;
-use crate::output::{Output, confirm, note};
+use crate::output::{Output, note};
 use crate::render::Grid;
 use creation::{CreateArguments, create};
 use feeds::FeedArguments;
@@ -96,6 +100,15 @@ struct AlterArguments {
     /// In a table with a schema: let no item expire.
     #[arg(long, conflicts_with_all = ["read", "write", "ttl", "ttl_attribute"])]
     no_ttl_attribute: bool,
+    /// In a table with a schema: whether the nodes refuse to drop the table, whichever client asks.
+    #[arg(
+        long,
+        value_name = "on|off",
+        value_parser = PossibleValuesParser::new(["on", "off"]).map(|it| it == "on"),
+        hide_possible_values = true,
+        conflicts_with_all = ["read", "write", "ttl", "ttl_attribute", "no_ttl_attribute", "replication"]
+    )]
+    deletion_protection: Option<bool>,
     /// N: the number of replicas, or one for each datacenter, such as dc1=3,dc2=2.
     #[arg(long = "n", value_name = "N", value_parser = ReplicasParser, conflicts_with_all = ["ttl_attribute", "no_ttl_attribute"])]
     replication: Option<Replicas>,
@@ -105,6 +118,8 @@ struct AlterArguments {
     recovery: RecoveryArguments,
     #[command(flatten)]
     quota: QuotaArguments,
+    #[command(flatten)]
+    consent: Consent,
     /// Options of `create` that cannot be altered. They are accepted here so that the error can say why.
     #[arg(long, hide = true)]
     policy: Option<String>,
@@ -134,11 +149,12 @@ impl AlterArguments {
             TableAlteration { read_level: self.read, write_level: self.write, ttl: self.ttl };
         let alters_options = alteration != TableAlteration::default()
             || self.alters_expiry_attribute()
+            || self.deletion_protection.is_some()
             || self.replication.is_some()
             || self.quota.is_given();
         let text = match (alters_options, !self.tracking()?.is_empty()) {
             (false, false) => {
-                "nothing to alter: say what is to change with --feed, --max-bytes, --max-rate, --n, --r, --recovery, --w, --ttl or --ttl-attribute"
+                "nothing to alter: say what is to change with --deletion-protection, --feed, --max-bytes, --max-rate, --n, --r, --recovery, --w, --ttl or --ttl-attribute"
             }
             (true, true) if self.recovery.change().is_some() => {
                 "not altered: change the point-in-time recovery with a command of its own"
@@ -153,6 +169,15 @@ impl AlterArguments {
         Ok(self.feed.change()?.into_iter().chain(self.recovery.change()).collect())
     }
 
+    /// What the alteration destroys; `None` if it destroys nothing.
+    fn loss(&self, table: &Table) -> Result<Option<String>, CommandError> {
+        let tracking = self.tracking()?;
+        let of_tracking = tracking.iter().filter_map(|change| losses::of_tracking(table, change));
+        let of_expiry = self.ttl_attribute.as_ref().and_then(|it| losses::of_expiry(table, it));
+        let losses = Vec::from_iter(of_tracking.chain(of_expiry));
+        Ok((!losses.is_empty()).then(|| losses.join("; ")))
+    }
+
     fn alters_expiry_attribute(&self) -> bool {
         self.ttl_attribute.is_some() || self.no_ttl_attribute
     }
@@ -162,9 +187,8 @@ impl AlterArguments {
 struct DropArguments {
     /// The table's name.
     name: String,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(crate) async fn run(
@@ -213,8 +237,9 @@ pub(crate) fn options_text(table: &Table) -> String {
     let schema = table.schema.as_deref().map(|it| format!("; {}", schemas::schema_text(it)));
     let tracking = feeds::feed_text(table).into_iter().chain(recovery::recovery_text(table));
     let feed: String = tracking.flat_map(|text| ["; ".to_owned(), text]).collect();
+    let protected = if is_protected(table) { "; deletion protection is on" } else { "" };
     format!(
-        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{ordered}{}{feed}{}",
+        "N={replicas}, R={read_level}, W={write_level}, {policy}{sloppy}{ordered}{}{protected}{feed}{}",
         schema.unwrap_or_default(),
         quotas::suffix(table)
     )
@@ -226,6 +251,11 @@ async fn alter(
     output: Output,
 ) -> Result<(), CommandError> {
     let (name, alteration) = (&arguments.name, arguments.alteration()?);
+    if let Some(table) = client.refresh_record().await?.table(&stored_name(name))
+        && let Some(loss) = arguments.loss(table)?
+    {
+        arguments.consent.require(client, &loss, name)?;
+    }
     if arguments.quota.is_given() {
         arguments.quota.apply(client, name).await?;
     }
@@ -244,6 +274,9 @@ async fn alter(
         client.record()
     } else if arguments.alters_expiry_attribute() {
         schemas::alter_expiry(client, name, arguments.ttl_attribute.as_deref()).await?;
+        client.record()
+    } else if let Some(is_on) = arguments.deletion_protection {
+        schemas::alter_protection(client, name, is_on).await?;
         client.record()
     } else if alteration == TableAlteration::default() {
         client.record()
@@ -293,25 +326,15 @@ async fn drop_table(
     output: Output,
 ) -> Result<(), CommandError> {
     let name = &arguments.name;
-    if !arguments.yes {
-        confirm_drop(name)?;
+    let record = client.record();
+    let table = record.table(&stored_name(name));
+    // The nodes enforce the protection. This check spares the user a question whose answer cannot matter.
+    if let Some(refusal) = table.and_then(refusal_by_protection) {
+        return Err(CommandError::BadInput(format!("not dropped: {refusal}")));
     }
+    arguments.consent.require(client, &losses::of_drop(name, table), name)?;
     client.drop_table(&stored_name(name)).await?;
     output.tell(&json!({ "dropped": name }), &format!("the table {name} and its data are dropped"))
-}
-
-/// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
-fn confirm_drop(name: &str) -> Result<(), CommandError> {
-    let question =
-        format!("all data of the table {name} will be lost for good; type its name to drop it:");
-    let refusal = match confirm(&question, name) {
-        Some(true) => return Ok(()),
-        Some(false) => format!("not dropped: the name that was typed is not {name}"),
-        None => format!(
-            "not dropped: all data of the table {name} would be lost for good; to confirm, add --yes"
-        ),
-    };
-    Err(CommandError::BadInput(refusal))
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
@@ -419,6 +442,9 @@ pub(crate) fn table_json(table: &Table) -> Value {
     if let Some(schema) = schema_json(table) {
         object["schema"] = schema;
     }
+    if is_protected(table) {
+        object["deletion_protection"] = true.into();
+    }
     if let Some(feed) = feed_json(table) {
         object["feed"] = feed;
     }
@@ -517,6 +543,8 @@ mod tests {
             sloppy: false,
             ttl_attribute: None,
             no_ttl_attribute: false,
+            deletion_protection: None,
+            consent: Consent::default(),
             key: None,
             feed: FeedArguments::default(),
             recovery: RecoveryArguments::default(),

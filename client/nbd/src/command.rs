@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use quoit_cli::{
-    CommandError, ConnectionOptions, Output, QuotaArguments, Replicas, ReplicasParser, bytes_text,
-    command, confirm, count_of, default_table_options, note, parse_size,
+    CommandError, ConnectionOptions, Consent, Output, QuotaArguments, Replicas, ReplicasParser,
+    bytes_text, command, count_of, default_table_options, note, parse_size,
 };
 use quoit_client::TableKind;
 use quoit_client::{Client, Table, Throttling};
@@ -83,9 +83,8 @@ struct CreateArguments {
 struct DeleteArguments {
     /// The volume, or a snapshot as VOLUME@NAME.
     name: String,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Delete the volume although it is served.
     #[arg(long)]
     take_over: bool,
@@ -192,14 +191,7 @@ async fn delete(
     output: Output,
 ) -> Result<(), CommandError> {
     let Found { table, volumes, name, .. } = find(client, &arguments.name).await?;
-    if !arguments.yes
-        && confirm(&format!("{name} will be lost for good; type its name to delete it:"), &name)
-            != Some(true)
-    {
-        return Err(CommandError::BadInput(format!(
-            "not deleted: {name} would be lost for good; to confirm, add --yes"
-        )));
-    }
+    arguments.consent.require(client, &format!("{name} will be lost for good"), &name)?;
     let json = json!({ "deleted": name });
     if volumes.delete(&name, arguments.take_over).await.map_err(unless_taken_over)? {
         match client.drop_exactly(table.definition()).await {

@@ -17,7 +17,7 @@ impl Cluster {
         let certificate = directory.join("client.pem");
         let (authority, certificate) =
             (self.authority.to_string_lossy(), certificate.to_string_lossy());
-        let arguments = ["ca", "revoke", "--strict", "--dir", &authority, &certificate];
+        let arguments = ["ca", "revoke", "--dir", &authority, &certificate];
         self.operate(&arguments, READY_TIMEOUT).await
     }
 

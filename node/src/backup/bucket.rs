@@ -87,13 +87,16 @@ impl BucketOptions {
         let endpoint = given(&self.endpoint).map(|text| text.parse()).transpose();
         let endpoint =
             endpoint.map_err(|error| CommandError::BadInput(format!("--endpoint: {error}")))?;
+        // A file comes before the cloud, unless only a variable names the file, and the command line asks for the cloud.
+        let is_typed = |option: &str| self.typed.0.iter().any(|it| it == option);
+        let is_file_overruled = is_typed("--cloud-credentials") && !is_typed("--credentials-file");
         let settings = BackupSettings {
             key_file: self.key_file.clone(),
             encrypt: self.key_file.is_some(),
             endpoint,
             region: given(&self.region),
             authority: self.authority.clone(),
-            credentials_file: self.credentials_file.clone(),
+            credentials_file: self.credentials_file.clone().filter(|_| !is_file_overruled),
             cloud_credentials: self.cloud_credentials,
             ..BackupSettings::default()
         };

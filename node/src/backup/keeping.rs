@@ -1,7 +1,6 @@
 //! Guards the backups in a bucket against a mistyped `--keep`, by which the nodes would delete them within seconds.
 
 use quoit_backup::{Period, name_of};
-use quoit_cli::{CommandError, confirm};
 use quoit_ring::backup::{BackupPolicy, BackupTime};
 
 /// What a new policy costs, if the operator has to confirm it. `times` are the backups at its destination, ascending.
@@ -32,16 +31,6 @@ pub(super) fn loss(
         ),
         _ => format!("{change}: no backup is that old yet, but each would be deleted at that age"),
     })
-}
-
-/// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
-pub(super) fn confirm_loss(loss: &str) -> Result<(), CommandError> {
-    let refusal = match confirm(&format!("{loss}; type yes to go on:"), "yes") {
-        Some(true) => return Ok(()),
-        Some(false) => "nothing was changed: the answer is not yes".to_owned(),
-        None => format!("nothing was changed: {loss}; to confirm, add --yes"),
-    };
-    Err(CommandError::BadInput(refusal))
 }
 
 #[cfg(test)]

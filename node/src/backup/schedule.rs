@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use quoit_admin::{BackupState, ClusterView, list_text};
 use quoit_backup::{Period, name_of};
-use quoit_cli::{CommandError, Output, Progress, bytes_text, command, note};
+use quoit_cli::{CommandError, Consent, Output, Progress, bytes_text, command, note};
 use quoit_client::{Client, NodeId};
 use quoit_protocol::backup::{BackupAnswer, Inspection};
 use quoit_ring::backup::{BackupChange, BackupPolicy, BackupTime, LATE_SECONDS_MAX, Schedule};
@@ -21,17 +21,15 @@ const KEPT_USUAL_MAX: u64 = 1_000;
 pub(super) async fn set(
     client: &Client,
     policy: BackupPolicy,
-    is_confirmed: bool,
+    consent: Consent,
     output: Output,
 ) -> Result<(), CommandError> {
     let answers = Answers::ask(client).await?;
     let probed = probe(client, &answers, &policy).await;
     let times = probed.map_err(|error| error.advised("nothing was changed"))?;
     let present = answers.schedule().map(|schedule| &schedule.policy);
-    if !is_confirmed
-        && let Some(loss) = keeping::loss(present, &policy, &times, latest::host_time())
-    {
-        keeping::confirm_loss(&loss)?;
+    if let Some(loss) = keeping::loss(present, &policy, &times, latest::host_time()) {
+        consent.require(client, &loss, "delete")?;
     }
     let kept = policy.keep_seconds / policy.interval_seconds;
     let schedule = answers.change(client, BackupChange::Schedule(policy)).await?;

@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::Args;
-use quoit_certificates::authority::{AuthorityError, HTTPS_AUTHORITY, create_https};
-use quoit_cli::say;
+use quoit_certificates::authority::{HTTPS_AUTHORITY, create_https};
+
+use super::{CaError, tell};
 
 /// The longest validity, in days, that Apple's systems accept for a server's certificate.
 const DAYS: u32 = 824;
 
-/// Create a certificate for HTTPS, unless the directory has one.
+/// Create a certificate for HTTPS, unless the directory has one for these names.
 ///
 /// Writes http.pem and http.key for the nodes, and http-authority.pem, which callers must trust.
 #[derive(Debug, Args)]
@@ -26,14 +27,13 @@ pub struct HttpsArguments {
     days: u32,
 }
 
-pub(super) fn run(arguments: &HttpsArguments) -> Result<(), AuthorityError> {
+pub(super) fn run(arguments: &HttpsArguments) -> Result<(), CaError> {
     let HttpsArguments { names, out, days } = arguments;
     let files = format!("http.pem, http.key and {HTTPS_AUTHORITY}");
-    say(&match create_https(out, names, *days, SystemTime::now())? {
+    tell(&match create_https(out, names, *days, SystemTime::now())? {
         true => format!("{files} are in {}", out.display()),
         false => {
-            format!("{} has {files} already; for other names or dates, delete them", out.display())
+            format!("{} has {files} already; for other dates, delete them", out.display())
         }
-    });
-    Ok(())
+    })
 }

@@ -7,14 +7,14 @@ use clap::Args;
 use quoit_certificates::authority::{
     Authority, Invitation, IssuedIds, LEAF_DAYS, NODE_CONFIGURATION, hand_out_secret, used_ids,
 };
-use quoit_cli::{CommandError, ConnectionOptions, command, note, parse_address, say};
+use quoit_cli::{CommandError, ConnectionOptions, command, note, parse_address};
 use quoit_client::with_sources;
 use quoit_protocol::rights::Role;
 use quoit_ring::{Address, ClusterRecord, NodeId, Zone};
 use serde_json::json;
 
-use super::CaError;
 use super::asking::connect;
+use super::{CaError, tell, tell_json};
 
 /// Maximum number of contacts that are written by default.
 const CONTACTS: usize = 3;
@@ -54,10 +54,10 @@ pub(super) fn invite(
     options: &ConnectionOptions,
 ) -> Result<(), CaError> {
     let InviteArguments { address, zone, capacity, dir, out, days, .. } = arguments;
-    let authority = Authority::open(dir)?;
+    let (authority, options) = super::secret::authority(Some(dir), options)?;
     Invitation::check_place(out)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let record = runtime.map_err(CaError::Runtime)?.block_on(ask(&authority, options));
+    let record = runtime.map_err(CaError::Runtime)?.block_on(ask(&authority, &options));
     let record = match record {
         Ok(record) => Some(record),
         // The authority's list still prevents that an id is used twice.
@@ -91,11 +91,11 @@ pub(super) fn invite(
     authority.invite(out, &invitation, SystemTime::now())?;
     hand_out_secret(dir, out)?;
     if options.json {
-        say(&json!({ "node": node.to_string(), "directory": out.display().to_string() })
-            .to_string());
-        return Ok(());
+        return tell_json(
+            &json!({ "node": node.to_string(), "directory": out.display().to_string() }),
+        );
     }
-    say(&format!("invited {node}"));
+    tell(&format!("invited {node}"))?;
     note(&next_steps(node, address, out));
     Ok(())
 }

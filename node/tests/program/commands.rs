@@ -1,12 +1,29 @@
 //! The client's commands: their results, their errors, results that cannot be written, and an export that is
 //! interrupted.
 
+mod destruction;
+mod precedence;
+mod truth;
+
 use std::fs::{self, File};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use quoit_sandbox::{Signal, describe, signal, until};
+use quoit_sandbox::{Signal, Up, describe, signal, until};
 
-use crate::{cluster, shared_cluster};
+use crate::{PROGRAM, cluster, shared_cluster};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// A command of the administrator in a pseudoterminal. A shell reads `line`.
+fn on_terminal(up: &Up, line: &str) -> Command {
+    let run = format!(r#"exec "$PROGRAM" --client "$CLIENT" {line}"#);
+    let mut script = Command::new("script");
+    script.args(["--quiet", "--return", "--command", &run, "/dev/null"]).stdin(Stdio::null());
+    script.env("SHELL", "/bin/sh").env("PROGRAM", PROGRAM).env("CLIENT", up.client_directory());
+    script
+}
 
 #[test]
 fn a_user_meets_clear_errors_and_resolves_siblings() {
@@ -99,7 +116,7 @@ fn a_change_may_be_done_if_its_result_cannot_be_written() {
     let folder = up.directory.join("n1/data/snapshots/first");
     let folder = folder.to_str().expect("it has a plain name");
     assert_eq!(exit_code(&["restore", folder]), Some(4));
-    assert_eq!(exit_code(&["snapshot", "delete", "first"]), Some(4));
+    assert_eq!(exit_code(&["snapshot", "delete", "first", "--yes"]), Some(4));
 
     // These commands change nothing.
     let config = up.directory.join("n1/quoit.toml");

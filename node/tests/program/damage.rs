@@ -18,7 +18,7 @@ fn write_large(up: &Up, table: &str) {
     }
     // A snapshot has the nodes flush their memory.
     up.run(&["snapshot", "create", "flush"]);
-    up.run(&["snapshot", "delete", "flush"]);
+    up.run(&["snapshot", "delete", "flush", "--yes"]);
 }
 
 /// In each file of a node, flips a bit at the offset that `find` returns for its bytes.
@@ -55,10 +55,10 @@ fn no_snapshot_is_complete_without_the_only_copy_of_a_value_until_its_loss_is_ac
         let made = up.command(&["snapshot", "create", "short"]).output().expect("it runs");
         assert!(!made.status.success() && !is_restorable(&up, "short", &["n1/data"]));
         let list = up.run(&["snapshot", "list"]);
-        up.run(&["snapshot", "delete", "short"]);
+        up.run(&["snapshot", "delete", "short", "--yes"]);
         wanted(list, |it| it.contains("short on n1 does not count in 1 virtual node:"))
     });
-    up.run(&["repair", "accept-loss", "--node", "n1", "--all"]);
+    up.run(&["repair", "accept-loss", "--node", "n1", "--all", "--yes"]);
     up.wait_for_states(&["serving"]);
     up.run(&["snapshot", "create", "whole"]);
     assert!(is_restorable(&up, "whole", &["n1/data"]));

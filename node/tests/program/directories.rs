@@ -180,7 +180,7 @@ fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards(
     start_without("n1/data/snapshots").stop();
     put_back("n1/data/snapshots");
     let up = start_without("n1/b");
-    up.run(&["snapshot", "delete", "all"]);
+    up.run(&["snapshot", "delete", "all", "--yes"]);
     up.stop();
     put_back("n1/b");
     assert!(has_annex(&directory.join("n1/b")));

@@ -41,7 +41,7 @@ fn the_space_of_a_dropped_table_returns_without_further_writes() {
     }
     // A snapshot has the node flush its memory.
     up.run(&["snapshot", "create", "s"]);
-    up.run(&["snapshot", "delete", "s"]);
+    up.run(&["snapshot", "delete", "s", "--yes"]);
     let bytes = || -> u64 {
         let files = fs::read_dir(up.directory.join("n1/data/tables/tables")).expect("there");
         files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()

@@ -109,7 +109,7 @@ fn a_cluster_continues_after_most_of_its_nodes_are_lost_for_good() {
     up.kill("n2");
     up.kill("n3");
     up.wait_for_states(&["serving", "down", "down"]);
-    up.fails(&recover, 2, "To confirm, add --yes");
+    up.fails(&recover, 2, "to confirm, add --yes");
     up.run(&[&recover[..], &["--yes"]].concat());
     // The only node that is left decides about tables and members.
     up.run(&["tables", "create", "lists", "--n", "1"]);

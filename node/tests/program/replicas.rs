@@ -29,5 +29,11 @@ fn a_table_gets_further_replicas_that_have_its_keys() {
         "{carts}"
     );
     assert_eq!(up.run(&["keys", "carts"]).lines().count(), 20);
+
+    // A greater N must not take the promise of R + W > N from a table unnoticed.
+    up.run(&["tables", "create", "narrow", "--n", "1", "--r", "one", "--w", "one"]);
+    up.run(&["tables", "alter", "narrow", "--n", "3"]);
+    up.fails(&["apply"], 2, "R + W > N stops holding");
+    up.run(&["apply", "--force"]);
     up.stop();
 }

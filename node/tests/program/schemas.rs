@@ -166,9 +166,9 @@ fn check_expiry(up: &Up) {
     run(up, &format!(r#"put orders cy {{"until":{{"N":"{LATE}"}}}} --sort 1"#));
     let expiry = || json_of(up, "get orders cy --sort 1")["siblings"][0]["expires_ms"].as_u64();
     for (change, expected) in [
-        ("--ttl-attribute until", Some(LATE * 1_000)),
+        ("--ttl-attribute until --yes", Some(LATE * 1_000)),
         ("--no-ttl-attribute", None),
-        ("--ttl-attribute until", Some(LATE * 1_000)),
+        ("--ttl-attribute until --yes", Some(LATE * 1_000)),
     ] {
         let altered = json_of(up, &format!("tables alter orders {change}"));
         assert_eq!((&altered["schema"]["is_ttl_pending"], expiry()), (&json!(false), expected));

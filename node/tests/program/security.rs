@@ -138,7 +138,7 @@ fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
     cluster.does("reader", "hints");
     cluster.does("reader", "scrub status");
     cluster.does("reader", "export --table carts");
-    cluster.fails("reader", "repair accept-loss --node n1 --all", 5, "tell nodes what to do");
+    cluster.fails("reader", "repair accept-loss --node n1 --all --yes", 5, "tell nodes what to do");
     // Only this host reaches the cluster. Therefore the default role is admin.
     cluster.does("billing", "put salaries one 1000");
     assert_eq!(cluster.http("GET", "/v1/tables/salaries/keys/one", "", "").0, 200);

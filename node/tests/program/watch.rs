@@ -111,7 +111,7 @@ fn events_are_lines_with_old_and_new_values(up: &Up) {
     up.fails(&["watch", "stock", "--from", cursor.trim()], 2, "another table");
     up.fails(&["watch", "orders", "--from", &cursor[..20]], 2, "cut or changed");
     let discarded = up.run(&["watch", "stock", "--limit", "0"]);
-    up.run(&["tables", "alter", "stock", "--feed", "discard"]);
+    up.run(&["tables", "alter", "stock", "--feed", "discard", "--yes"]);
     up.fails(&["watch", "stock", "--from", discarded.trim()], 2, "has expired");
 }
 

@@ -91,6 +91,13 @@ impl ReplicaPlan {
         RiskChanges(self.tables().map(change).collect())
     }
 
+    /// Why the plan needs `--force`: reads that see each acknowledged write would stop doing so. `None` if no table has such reads.
+    pub fn force_text(&self) -> Option<String> {
+        let mut tables = self.tables();
+        let (table, _) = tables.find(|(table, to)| self.effect(table, to).parts_levels(table))?;
+        Some(stale_reads_text(&table.name))
+    }
+
     /// Says what the plan costs, and what the operator should know before.
     pub fn summary(&self, sizes: &TableSizes) -> String {
         let mut text = String::new();
@@ -112,11 +119,7 @@ impl ReplicaPlan {
                 }
             }
             if effect.parts_levels(table) {
-                text.push_str(&format!(
-                    "Afterwards, reads of {name} may miss recent writes, because R + W > N stops holding: choose quorum \
-                     with `{} tables alter {name} --r quorum --w quorum`.\n",
-                    command::client()
-                ));
+                text.push_str(&format!("{}.\n", stale_reads_text(name)));
             }
             if effect.after() == 1 {
                 text.push_str(&format!(
@@ -234,6 +237,14 @@ impl ReplicaChange {
             "text": self.text(),
         })
     }
+}
+
+fn stale_reads_text(table: &str) -> String {
+    format!(
+        "Afterwards, reads of {table} may miss recent writes, because R + W > N stops holding: choose quorum with \
+         `{} tables alter {table} --r quorum --w quorum`",
+        command::client()
+    )
 }
 
 fn goal_text(table: &str, from: &Replicas, to: &Replicas) -> String {

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::Url;
 use crate::clock::utc_text;
+use crate::consent::Consent;
 use crate::failure::CommandError;
 use crate::output::{Output, json_line, note};
 use crate::progress::Lines;
@@ -32,6 +33,8 @@ pub(super) struct RemoveArguments {
     /// Delete all objects in the folder with this name, and below it.
     #[arg(long, short)]
     recursive: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl ListArguments {
@@ -88,8 +91,13 @@ pub(super) async fn remove(
     let (bucket, mut deleted) = (client.bucket(&url.bucket).await?, 0);
     if arguments.recursive {
         let (mut range, mut lines) = (ListingRange::of(url.folder()), Lines::delayed());
+        let folder = Url { bucket: url.bucket.clone(), key: url.folder() };
+        let mut loss = Some(format!("all objects in {folder} will be lost for good"));
         loop {
             let listing = bucket.list(&range).await?;
+            if let Some(loss) = loss.take_if(|_| !listing.objects.is_empty()) {
+                arguments.consent.require(client, &loss, "delete")?;
+            }
             let deletions = Vec::from_iter(
                 listing.objects.iter().map(|object| bucket.delete(&object.key, &any)),
             );

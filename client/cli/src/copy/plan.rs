@@ -10,7 +10,6 @@ use quoit_client::objects::{Bucket, ListingRange};
 
 use crate::buckets::{SCHEME, Url};
 use crate::failure::CommandError;
-use crate::output::note;
 
 /// What the command line names.
 pub(super) enum Place {
@@ -35,6 +34,14 @@ pub(super) struct Job<'a> {
     pub(super) target: End<'a>,
     /// `None` for a stream.
     pub(super) size: Option<u64>,
+}
+
+/// The transfers of a command, which take about 200 bytes each.
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    pub(super) jobs: Vec<Job<'a>>,
+    /// For each entry of a folder that cannot be copied: the reason.
+    pub(super) left_out: Vec<CommandError>,
 }
 
 impl Place {
@@ -87,12 +94,11 @@ impl Place {
     }
 }
 
-/// The transfers of a command. They take about 200 bytes each.
-pub(super) async fn jobs<'a>(
+pub(super) async fn plan<'a>(
     source: &'a Place,
     target: &'a Place,
     is_recursive: bool,
-) -> Result<Vec<Job<'a>>, CommandError> {
+) -> Result<Plan<'a>, CommandError> {
     let refuse = |text: &str| Err(CommandError::BadInput(text.to_owned()));
     let (name, size) = match (source, target) {
         (Place::Path(_) | Place::Standard, Place::Path(_) | Place::Standard) => {
@@ -104,7 +110,7 @@ pub(super) async fn jobs<'a>(
             return refuse("--recursive needs two folders, and - is none");
         }
         (Place::Bucket(bucket, url), _) if is_recursive => {
-            return objects_in(bucket, url, target).await;
+            return Ok(Plan { jobs: objects_in(bucket, url, target).await?, ..Plan::default() });
         }
         (Place::Path(folder), _) if is_recursive && folder.is_dir() => {
             return files_in(folder, target);
@@ -139,7 +145,7 @@ pub(super) async fn jobs<'a>(
             );
         }
     };
-    Ok(vec![Job { source: source.itself(), target, size }])
+    Ok(Plan { jobs: vec![Job { source: source.itself(), target, size }], ..Plan::default() })
 }
 
 async fn objects_in<'a>(
@@ -171,10 +177,13 @@ async fn objects_in<'a>(
     }
 }
 
-/// Follows links to files, but not those to folders, which may form a circle.
-fn files_in<'a>(root: &Path, target: &'a Place) -> Result<Vec<Job<'a>>, CommandError> {
-    let (mut folders, mut jobs) = (vec![(root.to_owned(), String::new())], Vec::new());
-    while let Some((folder, prefix)) = folders.pop() {
+/// Follows links, except those that lead back to a folder on the way to them.
+fn files_in<'a>(root: &Path, target: &'a Place) -> Result<Plan<'a>, CommandError> {
+    let real_path = |path: &Path| fs::canonicalize(path).map_err(|error| unreadable(path, &error));
+    let mut plan = Plan::default();
+    // Each folder has the beginning of its keys, and the real paths of the folders on the way to it.
+    let mut folders = vec![(root.to_owned(), String::new(), vec![real_path(root)?])];
+    while let Some((folder, prefix, way)) = folders.pop() {
         for entry in fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))? {
             let entry = entry.map_err(|error| unreadable(&folder, &error))?;
             let path = entry.path();
@@ -185,26 +194,29 @@ fn files_in<'a>(root: &Path, target: &'a Place) -> Result<Vec<Job<'a>>, CommandE
                 ))
             };
             let name = prefix.clone() + &entry.file_name().into_string().map_err(no_text)?;
-            match fs::metadata(&path) {
-                Ok(_) if entry.file_type().is_ok_and(|it| it.is_dir()) => {
-                    folders.push((path, name + "/"))
+            let reason = match fs::metadata(&path) {
+                Ok(found) if found.is_file() => {
+                    let (source, target) = (End::File(path), target.below(&name));
+                    plan.jobs.push(Job { source, target, size: Some(found.len()) });
+                    continue;
                 }
-                Ok(found) if found.is_file() => jobs.push(Job {
-                    source: End::File(path),
-                    target: target.below(&name),
-                    size: Some(found.len()),
-                }),
+                Ok(found) if found.is_dir() => {
+                    let real = real_path(&path)?;
+                    if !way.iter().any(|earlier| earlier.starts_with(&real)) {
+                        folders.push((path, name + "/", [&way[..], &[real]].concat()));
+                        continue;
+                    }
+                    "is a link to a folder that contains it"
+                }
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(unreadable(&path, &error));
                 }
-                _ => note(&format!(
-                    "left out, because it is no file and no link to one: {}",
-                    shown(&path)
-                )),
-            }
+                Ok(_) | Err(_) => "is no file, no folder, and no link to one",
+            };
+            plan.left_out.push(CommandError::BadInput(format!("{} {reason}", shown(&path))));
         }
     }
-    Ok(jobs)
+    Ok(plan)
 }
 
 pub(super) fn unreadable(path: &Path, error: &io::Error) -> CommandError {

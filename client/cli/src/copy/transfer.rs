@@ -18,6 +18,7 @@ use super::folder::{Download, Unfinished, path_in};
 use super::plan::{End, Job};
 use crate::clock::now_ms;
 use crate::failure::CommandError;
+use crate::output::for_stream;
 
 /// Number of bytes that are read from a file at a time.
 const PIECE_BYTES: u64 = 512 << 10;
@@ -205,9 +206,12 @@ impl Transfers {
         let mut reader = patiently(async || bucket.read(object, 0..object.info.size).await).await?;
         while let Some(piece) = next(&mut reader).await? {
             counter.add(piece.len() as u64);
-            download = blocking(move || download.file().write_all(&piece).map(|()| download))
-                .await
-                .map_err(Failure::Target)?;
+            download = blocking(move || {
+                let mut file = download.file();
+                file.write_all(&for_stream(&piece, file)).map(|()| download)
+            })
+            .await
+            .map_err(Failure::Target)?;
         }
         blocking(move || download.finish()).await.map(|()| true).map_err(Failure::Target)
     }

@@ -1,13 +1,10 @@
 //! `quoit index query`.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
-use quoit_admin::{
-    Notation, WrittenQuery, count_of, index_row_json, parse_field_type, safe_json, safe_text,
-};
+use quoit_admin::{Notation, WrittenQuery, count_of, index_row_json, parse_field_type, safe_json};
 use quoit_client::index::{Index, IndexRow};
 use quoit_client::items::Number;
 use quoit_client::{Client, SchemaKeyType};
@@ -16,7 +13,7 @@ use serde_json::Value as Json;
 use super::NamedIndex;
 use crate::arguments::to_bytes;
 use crate::failure::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, key_cell, note, value_cell};
 
 /// List the items that have a value in the partition field of an index, ordered by its sort field.
 ///
@@ -110,7 +107,7 @@ pub(super) async fn run(
     if arguments.descending {
         pages = pages.descending();
     }
-    let (mut count, mut lag, escapes) = (0, Duration::ZERO, io::stdout().is_terminal());
+    let (mut count, mut lag) = (0, Duration::ZERO);
     while let Some(page) = pages.next().await? {
         (count, lag) = (count + page.rows.len() as u64, lag.max(page.lag));
         let mut text = Vec::new();
@@ -123,7 +120,7 @@ pub(super) async fn run(
                 );
                 text.extend(safe_json(Json::from(object).to_string()).into_bytes());
             } else {
-                text.extend(line(row, &notation, escapes));
+                text.extend(line(row, &notation));
             }
             text.push(b'\n');
         }
@@ -143,12 +140,9 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn line(row: &IndexRow, notation: &Notation, escapes: bool) -> Vec<u8> {
+fn line(row: &IndexRow, notation: &Notation) -> Vec<u8> {
     let key = notation.written_key(&row.key);
-    let cells =
-        [key.partition, key.sort, notation.written_value(&row.value)].map(|cell| match escapes {
-            true => safe_text(&String::from_utf8_lossy(&cell)).into_owned().into_bytes(),
-            false => cell.to_vec(),
-        });
+    let value = value_cell(&notation.written_value(&row.value)).into_owned();
+    let cells = [key_cell(&key.partition), key_cell(&key.sort), value];
     cells.join(&b'\t')
 }

@@ -18,8 +18,9 @@ use super::addresses::check_addresses;
 use super::answers::Present;
 use super::rescale;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
-use crate::output::{Output, confirm, note};
+use crate::output::{Output, note};
 use crate::progress::Lines;
 
 /// The word that the user types to confirm that data is given up.
@@ -53,23 +54,18 @@ pub struct ApplyArguments {
     /// Wait until all moves have ended, and show their progress.
     #[arg(long)]
     wait: bool,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Start the plan even if a rack may hold more replicas of a key meanwhile than before and after it, or more fragments
-    /// afterwards than an erasure code can lose.
+    /// afterwards than an erasure code can lose; or if R + W > N stops holding for a table.
     #[arg(long)]
     force: bool,
 }
 
 impl ApplyArguments {
-    /// Refuses a plan unless the operator has accepted its risk for the racks, and its loss of data.
-    fn approve(&self, risk: Option<&str>, loss: Option<&str>) -> Result<(), CommandError> {
-        match (risk, loss) {
-            (Some(risk), _) if !self.force => Err(force_refused(risk)),
-            (_, Some(loss)) if !self.yes => confirm_loss(loss),
-            _ => Ok(()),
-        }
+    /// Refuses a plan unless the operator has accepted its risk.
+    fn check_risk(&self, risk: Option<&str>) -> Result<(), CommandError> {
+        risk.filter(|_| !self.force).map_or(Ok(()), |risk| Err(force_refused(risk)))
     }
 }
 
@@ -79,10 +75,13 @@ pub(crate) async fn apply(
     output: Output,
 ) -> Result<(), CommandError> {
     let approve = |proposal: &Proposal| {
-        arguments.approve(proposal.force_text().as_deref(), proposal.new_loss_text().as_deref())
+        arguments.check_risk(proposal.force_text().as_deref())?;
+        let require = |loss: String| arguments.consent.require(client, &loss, CONFIRMATION);
+        proposal.new_loss_text().map_or(Ok(()), require)
     };
     let (present, wanted) = (Present::ask(client).await?, arguments.plan.as_deref());
     if let Some(plan) = ReplicaPlan::of(&present.record)? {
+        arguments.check_risk(plan.force_text().as_deref())?;
         return rescale::start(client, (&present, &plan), (wanted, arguments.wait), output).await;
     }
     let started = start(client, &present, wanted, arguments.wait, approve).await?;
@@ -215,19 +214,6 @@ pub(super) fn check_name(name: &str, wanted: Option<&str>) -> Result<(), Command
             quoit = command::client()
         ))),
         _ => Ok(()),
-    }
-}
-
-/// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
-fn confirm_loss(loss: &str) -> Result<(), CommandError> {
-    let question = format!("{loss}. Type {CONFIRMATION} to start the plan:");
-    match confirm(&question, CONFIRMATION) {
-        Some(true) => Ok(()),
-        Some(false) => {
-            let text = format!("nothing was started: {CONFIRMATION} was not typed");
-            Err(CommandError::BadInput(text))
-        }
-        None => Err(loss_refused(loss)),
     }
 }
 
@@ -489,10 +475,11 @@ mod tests {
 
     #[test]
     fn only_force_accepts_a_risk_for_the_racks() {
-        let arguments = |force| ApplyArguments { plan: None, wait: false, yes: true, force };
-        assert!(arguments(false).approve(None, Some("a loss")).is_ok());
-        assert!(arguments(true).approve(Some("a risk"), None).is_ok());
-        let refusal = arguments(false).approve(Some("a risk"), None).expect_err("it is not forced");
+        let arguments =
+            |force| ApplyArguments { plan: None, wait: false, consent: Consent::GIVEN, force };
+        assert!(arguments(false).check_risk(None).is_ok());
+        assert!(arguments(true).check_risk(Some("a risk")).is_ok());
+        let refusal = arguments(false).check_risk(Some("a risk")).expect_err("it is not forced");
         assert!(refusal.to_string().contains("apply --force"), "{refusal}");
     }
 }

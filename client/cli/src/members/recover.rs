@@ -21,9 +21,10 @@ use serde_json::json;
 
 use super::answers::Answers;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::{CommandError, one_line};
 use crate::members::MemberName;
-use crate::output::{Output, confirm, note};
+use crate::output::{Output, note};
 
 /// The word that the user types to confirm the recovery.
 const CONFIRMATION: &str = "recover";
@@ -37,9 +38,8 @@ pub struct RecoverArguments {
     /// The lost members, such as n2,n3.
     #[arg(long, value_name = "NODES", required = true, value_delimiter = ',')]
     lost: Vec<MemberName>,
-    /// Do not ask for confirmation.
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(crate) async fn recover(
@@ -70,9 +70,7 @@ pub(crate) async fn recover(
         "the latest revocations, roles and deletions of tokens may be lost: look at `{} access list` afterwards",
         command::client()
     ));
-    if !arguments.yes {
-        confirm_recovery(lost, &tables)?;
-    }
+    arguments.consent.require(client, &loss_text(lost, &tables), CONFIRMATION)?;
 
     let changes = answers.members.keys().map(|node| {
         let change = MembersChange::Recover(Box::new(recovered.clone()));
@@ -157,8 +155,7 @@ fn can_decide(record: &ClusterRecord, answers: &BTreeMap<NodeId, Members>) -> bo
     voting > record.voters.len() / 2
 }
 
-/// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
-fn confirm_recovery(lost: &[NodeId], tables: &[String]) -> Result<(), CommandError> {
+fn loss_text(lost: &[NodeId], tables: &[String]) -> String {
     let nodes = list_text(lost);
     let mut text = format!(
         "{nodes} must be off, and must never start again. Changes of tables and members that only {nodes} knew are lost"
@@ -166,13 +163,7 @@ fn confirm_recovery(lost: &[NodeId], tables: &[String]) -> Result<(), CommandErr
     if !tables.is_empty() {
         text.push_str(&format!(", and some writes to {} may be", tables_text(tables.to_vec())));
     }
-    let question = format!("{text}. Type {CONFIRMATION} to continue:");
-    let refusal = match confirm(&question, CONFIRMATION) {
-        Some(true) => return Ok(()),
-        Some(false) => format!("nothing was recovered: {CONFIRMATION} was not typed"),
-        None => format!("nothing was recovered. {text}. To confirm, add --yes"),
-    };
-    Err(CommandError::BadInput(refusal))
+    text
 }
 
 /// Which members follow the recovered record.

@@ -16,8 +16,9 @@ use quoit_ring::{ClusterRecord, NodeId, SEATS_WANTED, ShardCount, ShardId};
 
 use super::answers::Present;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
-use crate::output::{Output, note, require_word};
+use crate::output::{Output, note};
 use crate::progress::Lines;
 use crate::render::Grid;
 use crate::status::AnswerTimeout;
@@ -40,9 +41,8 @@ pub struct ShardsArguments {
     /// The new number of shards of each member: 2, 4, 8, 16, 32 or 64.
     #[arg(value_parser = parse_count)]
     count: Option<ShardCount>,
-    /// Do not ask for confirmation.
-    #[arg(long, requires = "count")]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     timeout: AnswerTimeout,
 }
@@ -71,8 +71,8 @@ pub(crate) async fn run(
     if count > record.shard_count() {
         seats_warning(record, count).iter().for_each(|warning| note(warning));
         check_members(client, record, count).await?;
-        if !arguments.yes {
-            confirm_split(count)?;
+        arguments.consent.require(client, &consequences(count), CONFIRMATION)?;
+        if !arguments.consent.is_given() {
             // The question may have been open for a long time.
             check_members(client, record, count).await?;
         }
@@ -167,14 +167,12 @@ fn seats_warning(record: &ClusterRecord, count: ShardCount) -> Option<String> {
     ))
 }
 
-/// Asks for confirmation on a terminal. Programs must pass `--yes` instead.
-fn confirm_split(count: ShardCount) -> Result<(), CommandError> {
-    let consequences = format!(
+fn consequences(count: ShardCount) -> String {
+    format!(
         "a split into {count} shards cannot be undone; all keys wait for a second or two; each member reads its \
          configuration again, and needs {} that the others can reach: after its own port, or from `[node] shard_port` on",
         count_of(u64::from(u32::from(count)) - 1, "further UDP port")
-    );
-    require_word(CONFIRMATION, &consequences).map_err(|error| error.prefixed("not split"))
+    )
 }
 
 /// Waits until all living members serve with `count` shards, and shows the progress. `record` says which are dead.

@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::{AnswerTimeout, render};
 use crate::failure::CommandError;
-use crate::output::Output;
+use crate::output::{Output, json_line};
 
 /// The allowed values of `--watch`, in seconds.
 const SECONDS_ALLOWED: std::ops::RangeInclusive<f64> = 0.1..=86_400.0;
@@ -50,7 +50,7 @@ pub(super) async fn run(
             view = next => view?,
         };
         if output.is_json() {
-            output.json(&view.json())?;
+            output.bytes(json_line(&view.json()).as_bytes())?;
         } else {
             let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
             output.redraw(&format!("{}\n\n{}\n", heading(every, now), render(&view)))?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quoit_admin::{count_of, keys_text, safe_text, set_expiry_attribute, stored_name};
 use quoit_client::{Client, SettleExpiryError, TableChangeError, TableSchema};
+use quoit_protocol::schema::{is_protected, with_protection};
 use quoit_ring::Table;
 
 use crate::failure::{CommandError, one_line};
@@ -44,9 +45,36 @@ pub(super) fn render(tables: &[Table]) -> String {
             format!("{}{pending}", schema.expiry_attribute.as_deref().unwrap_or("-")),
             if indexes.is_empty() { "-".to_owned() } else { indexes.join(",") },
         ];
-        grid.row(cells.map(|cell| safe_text(&cell).into_owned()));
+        grid.row(cells);
     }
-    format!("\n{}", grid.render())
+    let protected =
+        Vec::from_iter(tables.iter().filter(|it| is_protected(it)).map(|it| it.name.as_str()));
+    let protected = match &protected[..] {
+        [] => String::new(),
+        names => format!("\nwith deletion protection: {}\n", names.join(", ")),
+    };
+    format!("\n{}{protected}", grid.render())
+}
+
+/// Turns the deletion protection of a table on or off.
+pub(super) async fn alter_protection(
+    client: &Client,
+    name: &str,
+    is_on: bool,
+) -> Result<(), CommandError> {
+    let id = super::find(client, name).await?.definition().id;
+    let refusal =
+        |why: &str| CommandError::BadInput(format!("not altered: the table {name} {why}"));
+    let changed = client.change_schema::<CommandError>(|record| {
+        let table = record.table_by_id(id).ok_or_else(|| refusal("was dropped meanwhile"))?;
+        let schema = table.schema.as_deref().ok_or_else(|| {
+            refusal("has no schema, and only tables with one (--key) have deletion protection")
+        })?;
+        let schema = with_protection(schema, is_on)
+            .ok_or_else(|| refusal("has settings in its schema that are no JSON object"))?;
+        Ok(Some((id, schema, Vec::new())))
+    });
+    changed.await.map(drop)
 }
 
 /// Gives a table another expiry attribute, or none, and corrects the expiry of its items.

@@ -30,7 +30,7 @@ async fn indexes_are_created_queried_verified_and_dropped() {
     assert_eq!(nodes.ask("DELETE", &format!("{INDEXES}/by-user"), &[], b"").await.status, 204);
     let left = nodes.ask("GET", INDEXES, &[], b"").await.json()["indexes"].take();
     assert_eq!((&left[0]["name"], &left[1]), (&json!("by-day"), &Value::Null));
-    quoit(&nodes, "index drop orders by-day", 0);
+    quoit(&nodes, "index drop orders by-day --yes", 0);
     assert!(quoit(&nodes, "index query orders none o", 2).contains("has no index"));
     nodes.stop();
 }

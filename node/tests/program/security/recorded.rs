@@ -114,8 +114,7 @@ fn change_rules(cluster: &Cluster) {
     assert!((1..=3).flat_map(|node| cluster.audit(node)).any(is_audited));
 
     // Nobody talks to a node whose certificate is revoked, until it has a new one.
-    cluster.fails(ADMIN, &cluster.revocation("data/n1/node.pem"), 0, "add --strict");
-    cluster.does(ADMIN, &(cluster.revocation("data/n1/node.pem") + " --strict"));
+    cluster.does(ADMIN, &cluster.revocation("data/n1/node.pem"));
     cluster.fails(ADMIN, "get carts one --r all --timeout-ms 1000", 3, "replicas");
     assert_eq!(cluster.http_of(2, "GET", KEY, "", "").0, 200);
     // The others still decide, although the member that is asked first is cut off.
@@ -139,7 +138,7 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
     cluster.kill("n3");
     let behind = "n3 may still use the old rules";
     cluster.fails(ADMIN, "token delete old", 4, behind);
-    cluster.fails(ADMIN, &(cluster.revocation("thief/client.pem") + " --strict"), 4, behind);
+    cluster.fails(ADMIN, &cluster.revocation("thief/client.pem"), 4, behind);
     for is_wiped in [false, true] {
         if is_wiped {
             fs::remove_dir_all(cluster.node(3).join("data")).expect("ours");

@@ -1,0 +1,67 @@
+//! What a user gives up with `quoit tables drop` and `quoit tables alter`.
+
+use quoit_admin::safe_text;
+use quoit_client::tracking::TrackingChange;
+use quoit_ring::{Table, TableKind};
+
+use crate::duration::compact;
+
+/// What is lost with a table. `table` is `None` if this client's record lacks the table, which the nodes may have nonetheless.
+pub(super) fn of_drop(name: &str, table: Option<&Table>) -> String {
+    let contents = match table.map(Table::kind) {
+        Some(TableKind::Bucket) => "all objects of the bucket",
+        Some(TableKind::Volumes) => "all volumes, snapshots and clones in the table",
+        _ => "all data of the table",
+    };
+    format!("{contents} {name} will be lost for good")
+}
+
+/// What is lost by a change of the feed or of the point-in-time recovery; `None` if nothing is.
+pub(super) fn of_tracking(table: &Table, change: &TrackingChange) -> Option<String> {
+    let name = &table.name;
+    let history = || format!("the history of the table {name} will be lost for good");
+    match change {
+        TrackingChange::DisableHistory => table.history().map(|_| history()),
+        TrackingChange::EnableHistory { period_ms, .. } => {
+            let present = table.history().filter(|it| *period_ms < it.period_ms)?.period_ms;
+            Some(format!(
+                "the history of the table {name} that is older than {} will be lost for good; it is kept for {} now",
+                compact(*period_ms),
+                compact(present)
+            ))
+        }
+        TrackingChange::EnableFeed(options) => {
+            let present = table.feed()?.retention_ms;
+            let wanted = options.retention_ms.filter(|it| *it < present)?;
+            Some(format!(
+                "new events of the table {name} will be deleted after {} in place of {}, also if nobody has read them",
+                compact(wanted),
+                compact(present)
+            ))
+        }
+        TrackingChange::DiscardEvents => {
+            // A feed that has ended still has events.
+            table.tracking.as_ref()?;
+            let mut parts = vec![format!("all events of the table {name} will be lost for good")];
+            parts.extend(table.history().map(|_| history()));
+            if !table.indexes().is_empty() {
+                parts.push("the indexes answer no queries until they are built anew".to_owned());
+            }
+            Some(parts.join("; "))
+        }
+        // After `--feed off`, readers still get all events.
+        _ => None,
+    }
+}
+
+/// What is lost if the items of a table expire by this attribute; `None` if they do so already, or have no attributes.
+pub(super) fn of_expiry(table: &Table, attribute: &str) -> Option<String> {
+    let schema = table.schema.as_deref()?;
+    (schema.expiry_attribute.as_deref() != Some(attribute)).then(|| {
+        format!(
+            "the items of the table {} whose attribute {} is a time in the past will be lost for good",
+            schema.full_name,
+            safe_text(attribute)
+        )
+    })
+}
