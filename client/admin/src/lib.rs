@@ -67,7 +67,7 @@ pub use members::{
 pub use notation::{Notation, Unfit, item_json, key_value, read_item};
 pub use overview::{ClusterOverview, HotKeyRow, SlowKeyRow};
 pub use problem::Problem;
-pub use quotas::{quota_json, quota_text};
+pub use quotas::*;
 pub use schemas::{
     create_table, keys_text, new_schema, parse_key_attribute, schema_json, set_expiry_attribute,
     stored_name,
