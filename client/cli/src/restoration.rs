@@ -169,7 +169,9 @@ impl KnownNodes {
                 if !covering.is_partial() && self.are_same(&held, &values) {
                     return Ok(round > 0);
                 }
-                context = covering;
+                if table.keeps_siblings() {
+                    context = covering;
+                }
             }
             // If the key has more siblings than one answer can hold, the others must be replaced as well.
             let mut is_done = !context.is_partial();

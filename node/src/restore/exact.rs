@@ -50,7 +50,10 @@ pub(super) async fn delete_others(
                 let gone = bucket.delete(&key, &Condition::default()).await;
                 gone.map_err(|error| incomplete(error.into()))?;
             } else {
-                let gone = table.delete(&item.key, &item.context).await;
+                let policy = table.definition().options.policy;
+                let context =
+                    if policy.keeps_one() { Default::default() } else { item.context.clone() };
+                let gone = table.delete(&item.key, &context).await;
                 gone.map_err(|error| incomplete(error.into()))?;
             }
             deleted += 1;
