@@ -9,8 +9,8 @@ cd "$(dirname "$0")/.."
 
 built="${1:-}"
 if [ -z "$built" ]; then
-    .ci/checked build --bins --examples
-    built="${CARGO_TARGET_DIR:-target}/checked/debug"
+    cargo build --workspace --bins --examples
+    built="${CARGO_TARGET_DIR:-target}/debug"
 fi
 program="$built/quoit"
 source .ci/sdks.sh

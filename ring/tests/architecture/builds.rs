@@ -1,4 +1,4 @@
-//! `cargo run` and `cargo test --workspace` share one build (see `node/features`), and `.ci/run` has the tests that it leaves out.
+//! `cargo run` and `cargo test --workspace` share one build (see `node/features`), and `.ci/deep` has the tests that it leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -52,7 +52,7 @@ fn slow_tests_are_only_in_programs_whose_slow_tests_ci_runs() {
             let has_any = crate::read(&path).lines().any(|it| it.trim().starts_with("#[ignore"));
             assert!(
                 !has_any || RUN_BY_CI.iter().any(|it| path.starts_with(top.join(it))),
-                "{}: add its program to the step `scenarios` in .ci/run, and to this test",
+                "{}: add its program to the step `scenarios` in .ci/deep, and to this test",
                 path.display(),
             );
         }

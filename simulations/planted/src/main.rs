@@ -29,7 +29,7 @@ struct FindOptions {
     /// Number of searches that run at the same time [default: the number of processors].
     #[arg(long)]
     jobs: Option<NonZero<usize>>,
-    /// Write the seeds that have found the bugs into their files, so that the next search is quick.
+    /// If a stored seed misses its bug, play later ones, and store the first that finds it. Otherwise such a bug counts as not found.
     #[arg(long)]
     update: bool,
 }
@@ -65,18 +65,19 @@ fn find(catalog: &Catalog, options: FindOptions) -> Result<ExitCode, BuildError>
     };
     let jobs =
         jobs.or_else(|| std::thread::available_parallelism().ok()).unwrap_or(NonZero::<usize>::MIN);
-    let findings = search::find(&FaultyCopy::update(catalog)?, &bugs, jobs)?;
-    if update {
-        findings.later_seeds.iter().try_for_each(|seed| catalog.store(seed))?;
-    } else if !findings.later_seeds.is_empty() {
-        let count = findings.later_seeds.len();
-        println!("searches that needed more than one seed: {count}; --update shortens them");
-    }
+    let seeds = if update { search::SEEDS_MAX } else { 1 };
+    let findings = search::find(&FaultyCopy::update(catalog)?, &bugs, jobs, seeds)?;
+    findings.later_seeds.iter().try_for_each(|seed| catalog.store(seed))?;
     let missed = Vec::from_iter(findings.missed);
     println!("{} of {} bugs were found", bugs.len() - missed.len(), bugs.len());
     if missed.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
     println!("NOT FOUND: {}", missed.join(", "));
+    if !update {
+        println!(
+            "if a change has given these bugs' seeds other runs, look for new ones with --update"
+        );
+    }
     Ok(ExitCode::FAILURE)
 }

@@ -13,8 +13,8 @@ use std::time::Instant;
 
 use crate::{Bug, BuildError, FaultyCopy, Program, Runs, SWITCH, Scenario};
 
-/// Maximum number of seeds until a bug is found.
-const SEEDS_MAX: u64 = 2_000;
+/// Maximum number of seeds that are played for a bug whose stored seed has missed it.
+pub const SEEDS_MAX: u64 = 2_000;
 
 /// One attempt to find a bug.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,8 @@ struct Ended {
     output: String,
 }
 
-/// Builds what finds these bugs, runs `jobs` searches at a time, and prints a line for each.
+/// Builds what finds these bugs, runs `jobs` searches at a time, and prints a line for each. A search by the simulator plays up to
+/// `seeds` seeds, from the stored one on.
 ///
 /// # Errors
 /// [`BuildError`]. Nothing was searched then.
@@ -59,6 +60,7 @@ pub fn find<'a>(
     copy: &FaultyCopy,
     bugs: &[&'a Bug],
     jobs: NonZero<usize>,
+    seeds: u64,
 ) -> Result<Findings<'a>, BuildError> {
     // The simulator's searches come first, so that the short tests fill the time at the end.
     let (mut searches, mut tests) = (Vec::new(), BTreeSet::new());
@@ -78,7 +80,7 @@ pub fn find<'a>(
     let work = || {
         while let Some((bug, search)) = searches.get(next.fetch_add(1, Ordering::Relaxed)) {
             let began = Instant::now();
-            let result = search.run(bug, &programs, &copy.workspace());
+            let result = search.run(bug, seeds, &programs, &copy.workspace());
             let mut findings = findings.lock().expect("a search never panics");
             match result {
                 Ok((how, later_seed)) => {
@@ -105,6 +107,7 @@ impl Search<'_> {
     fn run<'a>(
         self,
         bug: &'a Bug,
+        seeds: u64,
         programs: &BTreeMap<String, PathBuf>,
         workspace: &Path,
     ) -> Result<(String, Option<LaterSeed<'a>>), String> {
@@ -117,7 +120,7 @@ impl Search<'_> {
                     Ended::of(&mut command, bug)
                 };
                 let Runs { from, step, .. } = runs;
-                let batch = format!("--from {from} --step {step} --seeds {SEEDS_MAX}");
+                let batch = format!("--from {from} --step {step} --seeds {seeds}");
                 let without = |seed| simulate(None, format!("--seed {seed}"));
                 let (how, seed) = judge_runs(&simulate(Some(&bug.name), batch), without)
                     .map_err(|why| format!("{runs}: {why}"))?;
@@ -168,7 +171,7 @@ fn judge_runs(batch: &Ended, without: impl FnOnce(u64) -> Ended) -> Result<(Stri
         (None, number) => number.map(|number| format!("breaks invariant {number}")),
     };
     match (batch.code, seed, how) {
-        (Some(0), ..) => Err(format!("none of {SEEDS_MAX} seeds fails")),
+        (Some(0), ..) => Err("no seed that was played fails".to_owned()),
         (Some(1), Some(seed), Some(how)) => match without(seed) {
             Ended { code: Some(0), .. } => Ok((how, seed)),
             Ended { output, .. } => {
