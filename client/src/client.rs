@@ -254,7 +254,7 @@ impl Client {
         Self { driver: Arc::new(driver) }
     }
 
-    /// A handle for a table of any record.
+    /// A handle for a table of any record. It stays with this table, whichever one gets its name.
     #[doc(hidden)]
     pub fn table_of(&self, definition: &quoit_ring::Table) -> Table {
         Table::new(Arc::clone(&self.driver), definition.clone(), self.driver.profile.clone())
@@ -466,7 +466,7 @@ impl Client {
             record = self.refresh_record().await.map_err(TableError::Record)?;
         }
         match record.table(name) {
-            Some(table) => Ok(self.table_of(table)),
+            Some(table) => Ok(Table { follows_name: true, ..self.table_of(table) }),
             None => Err(TableError::Unknown {
                 name: name.to_owned(),
                 known: record.tables.iter().map(|table| table.name.clone()).collect(),

@@ -123,7 +123,7 @@ impl Table {
 
     fn index_in(&self, record: &ClusterRecord, name: &str) -> Result<Index, IndexError> {
         let dropped = || ReadError::UnknownTable { table: self.name().to_owned() };
-        let table = record.table_by_id(self.definition.id).ok_or_else(dropped)?;
+        let table = self.definition_in(record).ok_or_else(dropped)?;
         let index = table.index(name).ok_or_else(|| IndexError::Unknown {
             table: table.name.clone(),
             name: name.to_owned(),
@@ -201,7 +201,7 @@ impl Index {
     /// The id of the active index that has replaced this one, with the same definition.
     fn successor(&self) -> Option<TableId> {
         let record = self.table.driver.record();
-        let index = record.table_by_id(self.table.definition.id)?.index(&self.definition.name)?;
+        let index = self.table.definition_in(&record)?.index(&self.definition.name)?;
         let is_successor = index.id != self.id
             && index.phase == Phase::Active
             && index.definition == *self.definition;

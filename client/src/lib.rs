@@ -144,8 +144,8 @@ pub use quoit_protocol::{
 };
 #[doc(inline)]
 pub use quoit_ring::{
-    Quota, QuotaChange, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableId, TableSchema,
-    VnodeIndex, WallTime,
+    Quota, QuotaChange, Renaming, SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableId,
+    TableSchema, VnodeIndex, WallTime,
 };
 #[doc(inline)]
 pub use quoit_session::{OperationError, Throttling, TrailEntry, calls::CallAttempt};

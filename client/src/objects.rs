@@ -29,7 +29,7 @@ mod error;
 mod writer;
 
 use std::ops::{Bound, Deref, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -64,6 +64,9 @@ const READ_BYTES: usize = 256 << 10;
 pub struct Bucket {
     table: Table,
     objects: Objects,
+    has_exact_times: bool,
+    /// The handle for the bucket that has replaced this one, once that is known.
+    successor: OnceLock<Box<Self>>,
 }
 
 /// The options of a new bucket.
@@ -138,10 +141,13 @@ impl TryFrom<Table> for Bucket {
 
     /// The bucket keeps the timeout and the trace of the handle.
     fn try_from(table: Table) -> Result<Self, BucketError> {
+        let table = table.present().into_owned();
         match table.definition.kind() == TableKind::Bucket {
             true => Ok(Self {
                 objects: Objects::new(table.directory(), table.definition.code()),
                 table,
+                has_exact_times: false,
+                successor: OnceLock::new(),
             }),
             false => Err(BucketError::NoBucket { name: table.name().to_owned() }),
         }
@@ -152,7 +158,7 @@ impl Deref for Bucket {
     type Target = Objects;
 
     fn deref(&self) -> &Objects {
-        &self.objects
+        &self.present().objects
     }
 }
 
@@ -164,14 +170,30 @@ impl Bucket {
 
     /// The bucket in the cluster record, when this handle was created.
     pub fn definition(&self) -> &quoit_ring::Table {
-        self.table.definition()
+        self.present().table.definition()
     }
 
     /// A handle that stores times as they are given. For the nodes, which have the cluster's clock.
     #[doc(hidden)]
     #[must_use]
     pub fn with_exact_times(self) -> Self {
-        Self { objects: self.objects.with_exact_times(), ..self }
+        let objects = self.objects.with_exact_times();
+        Self { objects, has_exact_times: true, successor: OnceLock::new(), ..self }
+    }
+
+    /// The handle for the bucket that has this one's name, as far as the client knows. A transfer stays in the bucket where it began.
+    fn present(&self) -> &Self {
+        let mut bucket = self;
+        while bucket.successor.get().is_some()
+            || bucket.table.present_id() != bucket.table.definition.id
+        {
+            bucket = bucket.successor.get_or_init(|| {
+                let next =
+                    Self::try_from(bucket.table.clone()).expect("a successor has the same kind");
+                Box::new(if self.has_exact_times { next.with_exact_times() } else { next })
+            });
+        }
+        bucket
     }
 
     /// The text of a setting, when this handle was created.

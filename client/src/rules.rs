@@ -87,6 +87,15 @@ impl<'a> Followers<'a> {
         let Some(table) = self.record.table_by_id(table).filter(|it| !it.is_rescaled) else {
             return self.are_all();
         };
+        self.prevail_among_replicas(table, vnode)
+    }
+
+    /// Whether the other members are no majority of the replicas that the record shows for this virtual node of a table.
+    pub(crate) fn prevail_among_replicas(
+        &self,
+        table: &quoit_ring::Table,
+        vnode: VnodeIndex,
+    ) -> bool {
         let replicas = self.record.primaries(vnode, table.placement());
         let behind = replicas.filter(|node| !self.nodes.contains(node)).count();
         2 * behind <= self.record.replica_count(vnode, table.placement())

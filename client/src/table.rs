@@ -5,6 +5,7 @@ pub(crate) mod change;
 pub(crate) mod conditional;
 pub(crate) mod context;
 pub(crate) mod edit;
+mod following;
 pub(crate) mod key;
 mod many;
 pub(crate) mod ordered;
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_protocol::{Expiry, Get, Got, Head, Key, Seen, Sibling};
-use quoit_ring::{HybridTime, Level};
+use quoit_ring::{HybridTime, Level, TableId};
 use quoit_session::{Answer, Request};
 
 use crate::client::{DriverHandle, Submission};
@@ -28,6 +29,8 @@ use crate::pages::{Pages, ScanRange};
 use crate::{ChangeId, Context, IntoKey, KeyPart, Profile, ReadError, Service};
 
 /// A handle for a table, with levels, timeout and other settings of its requests. Cheap to clone.
+///
+/// A handle means its name: if the table is truncated, restored or replaced, the handle goes on with the new one.
 ///
 /// When you create a table, you choose its [`ConflictPolicy`](crate::ConflictPolicy) for good. It decides what happens
 /// when several clients write a key at the same time:
@@ -54,6 +57,8 @@ use crate::{ChangeId, Context, IntoKey, KeyPart, Profile, ReadError, Service};
 pub struct Table {
     pub(crate) driver: Arc<DriverHandle>,
     pub(crate) definition: Arc<quoit_ring::Table>,
+    /// Whether the handle means whichever table has its name, and not the table with its id.
+    pub(crate) follows_name: bool,
     pub(crate) profile: Profile,
     /// The id that was passed to [`Table::repeating`], until a change takes it. Clones of the handle share it, because
     /// only one change may have this id.
@@ -208,7 +213,7 @@ impl Written {
 #[derive(Debug)]
 pub(crate) struct BegunGet {
     submission: Submission,
-    of_session: Option<(Key, Seen)>,
+    of_session: Option<(TableId, Key, Seen)>,
 }
 
 impl Table {
@@ -217,7 +222,13 @@ impl Table {
         definition: quoit_ring::Table,
         profile: Profile,
     ) -> Self {
-        Self { driver, definition: Arc::new(definition), profile, repeats: None }
+        Self {
+            driver,
+            definition: Arc::new(definition),
+            follows_name: false,
+            profile,
+            repeats: None,
+        }
     }
 
     /// The table's name.
@@ -287,7 +298,7 @@ impl Table {
     /// newest record that this client knows.
     pub fn levels(&self) -> (Level, Level) {
         let record = self.driver.record();
-        let newest = record.table_by_id(self.definition.id).unwrap_or(&self.definition);
+        let newest = self.definition_in(&record).unwrap_or(&self.definition);
         let read = self.profile.read_level.unwrap_or(newest.options.read_level);
         (read, self.profile.write_level.unwrap_or(newest.options.write_level))
     }
@@ -306,13 +317,13 @@ impl Table {
     }
 
     pub(crate) fn begin_get(&self, key: Key) -> Result<BegunGet, ReadError> {
-        let table = self.definition.id;
-        let (at_least, of_session) = match &self.profile.session {
+        let (table, at_least, of_session) = match &self.profile.session {
             Some(session) => {
+                let table = self.present_id();
                 let seen = session.seen(table, &key);
-                (seen.clone(), Some((key.clone(), seen)))
+                (table, seen.clone(), Some((table, key.clone(), seen)))
             }
-            None => (Seen::default(), None),
+            None => (self.definition.id, Seen::default(), None),
         };
         let submission = self.read(Request::new(Get { head: Head::of(table), key, at_least }))?;
         Ok(BegunGet { submission, of_session })
@@ -327,8 +338,10 @@ impl Table {
         let (level, _) = self.levels();
         match done.answer {
             Answer::Got(got) => {
-                if let (Some(session), Some((key, asked))) = (&self.profile.session, of_session) {
-                    session.on_read(self.definition.id, key, &asked, &got.context);
+                if let (Some(session), Some((table, key, asked))) =
+                    (&self.profile.session, of_session)
+                {
+                    session.on_read(table, key, &asked, &got.context);
                 }
                 Ok(Reading::new(got, Service::new(done.service, level, done.took)))
             }
@@ -356,7 +369,7 @@ impl Table {
 
     pub(crate) fn read(&self, request: Request) -> Result<Submission, ReadError> {
         self.driver
-            .submit(request, self.profile.read_level, &self.profile)
+            .submit(self.directed(request), self.profile.read_level, &self.profile)
             .map_err(|error| ReadError::from_session(error, self.name()))
     }
 }

@@ -1,6 +1,7 @@
 //! Functions of [`Client`] that create, alter and drop tables.
 
 pub(crate) mod creation;
+mod names;
 pub(crate) mod quota;
 mod schema;
 pub(crate) mod sizes;
@@ -71,7 +72,8 @@ impl Client {
         self.create(table.in_datacenters(self.named_numbers(replicas)?)).await
     }
 
-    /// Deletes a table and all its data for good.
+    /// Deletes a table and all its data. With point-in-time recovery, the table can be [restored](Client::table_at) until its
+    /// window ends, or until [`Client::purge_table`].
     ///
     /// ```
     /// # quoit_sandbox::with_client(async |client| {

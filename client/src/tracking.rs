@@ -1,5 +1,6 @@
 //! Change feeds, secondary indexes and point-in-time recovery: their definitions, and the functions of [`Client`] that change them.
 
+mod replacing;
 mod restoring;
 mod waiting;
 
@@ -14,6 +15,7 @@ pub use quoit_ring::tracking::{
 };
 use quoit_ring::{ClusterRecord, TableOptions};
 
+pub use self::replacing::{ReplacingError, interim_name};
 pub use self::waiting::{Awaited, SweepProgress, WaitError};
 use crate::{Client, TableChangeError};
 use crate::{NewKind, NewTable};

@@ -79,10 +79,10 @@ pub struct RestoreArguments {
     #[arg(long, value_name = "NAME", requires = "table")]
     into: Option<String>,
     /// Restore the table as it was at this time: "10 minutes ago", 2027-01-03T09:30:00Z or now.
-    #[arg(long, value_name = "TIME", requires = "into", conflicts_with_all = ["folders", "exact", "allow_missing", "access", "dry_run"])]
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["folders", "allow_missing", "access", "dry_run"])]
     at: Option<PointInTime>,
     /// Also delete keys that are not in the snapshot, if they were written before the restore began.
-    #[arg(long)]
+    #[arg(long, alias = "replace")]
     exact: bool,
     /// Restore although too many copies are missing or damaged, and with them perhaps acknowledged writes or parts of transactions.
     #[arg(long)]
@@ -91,7 +91,7 @@ pub struct RestoreArguments {
     #[arg(long)]
     access: bool,
     /// With --access: do not ask before tokens and roles return that this cluster has removed since.
-    #[arg(long, requires = "access")]
+    #[arg(long)]
     yes: bool,
     /// Create no feeds and no indexes.
     #[arg(long)]
@@ -120,11 +120,17 @@ pub async fn execute(
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
     let output = Output::new(options.json);
-    if let (Some(at), Some(table), Some(into)) = (arguments.at, &arguments.table, &arguments.into) {
+    if let Some(at) = arguments.at {
         let client = options.connect().await?;
         let now = Clock::of(Some(&client)).now().wall();
-        let restored =
-            at.restore(&client, (table, into), !arguments.untracked, now, output.of_change()).await;
+        let wanted = quoit_cli::PastTables {
+            tables: arguments.table.as_slice(),
+            into: arguments.into.as_deref(),
+            replaces: arguments.exact,
+            consent: if arguments.yes { quoit_cli::Consent::GIVEN } else { Default::default() },
+            has_indexes: !arguments.untracked,
+        };
+        let restored = at.restore(&client, wanted, now, output.of_change()).await;
         client.close().await;
         return restored;
     }

@@ -60,8 +60,12 @@ impl ClusterRecord {
 
     /// How many further tables the cluster can have.
     pub fn free_tables(&self) -> usize {
-        crate::TABLES_MAX
-            .saturating_sub(self.visible_tables().count() + self.retired_tables().count())
+        crate::TABLES_MAX.saturating_sub(self.table_count())
+    }
+
+    /// Number of the tables that count for [`TABLES_MAX`](crate::TABLES_MAX).
+    pub(crate) fn table_count(&self) -> usize {
+        self.owning_tables().count() + self.retired_tables().count()
     }
 
     /// Whether a table keeps the decisions of a table that was dropped.
@@ -95,7 +99,7 @@ impl ClusterRecord {
     fn retire(&mut self, decisions: TableId, owner: &Table) {
         if let Some(table) = self.tables.iter_mut().find(|table| table.id == decisions) {
             // Operators may see the name while the table is rescaled. The id keeps it apart from all others.
-            table.name = format!("{}/dropped/{}", owner.name, decisions.0);
+            table.name = format!("{}/dropped/{}", owner.role_name(), decisions.0);
         }
         // From this stage on, the replicas and the labels of the decisions follow from the rescaling.
         let rescalings = self.layout.iter_mut().flat_map(|layout| &mut layout.rescalings);

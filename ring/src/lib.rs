@@ -35,6 +35,7 @@ mod quorum;
 mod quota;
 mod record;
 mod registers;
+mod renaming;
 mod replicas;
 mod shards;
 mod size_text;
@@ -68,6 +69,7 @@ pub use record::{
     ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
     voter_count,
 };
+pub use renaming::{RENAMING_SINCE, Renaming, RenamingError};
 pub use replicas::Replicas;
 pub use shards::{SEATS_WANTED, ShardCount, ShardCountError, ShardId, Shards};
 pub use size_text::bytes_text;

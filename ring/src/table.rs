@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::placement::PLACEMENT_MIN;
 use crate::tracking::{Restore, Tracking};
-use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas};
+use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas, WallTime};
 
 pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
@@ -253,6 +253,10 @@ pub struct Table {
     pub quota: Quota,
     /// Set if the table began as the copy of another one at a point in time.
     pub restore: Option<Arc<Restore>>,
+    /// The table from which this one has last taken a name. Clients may still hold contexts of its keys.
+    pub predecessor: Option<TableId>,
+    /// When the table was dropped, if it is [kept](Table::is_kept) for restores.
+    pub dropped: Option<WallTime>,
 }
 
 impl Table {
@@ -277,6 +281,8 @@ impl Table {
             has_volumes: false,
             quota: Quota::default(),
             restore: None,
+            predecessor: None,
+            dropped: None,
         }
     }
 
@@ -318,7 +324,7 @@ impl Table {
 
     /// Checks the name and the options for a cluster of `members`.
     pub fn check(&self, members: usize) -> Result<(), TableOptionsError> {
-        self.options_for_all().check(&self.name, members)
+        self.options_for_all().check(self.role_name(), members)
     }
 
     /// Checks the schema, if the table has one, and that the options fit it.
@@ -327,7 +333,7 @@ impl Table {
             None => Ok(()),
             Some(_) if self.options.policy != ConflictPolicy::Register => Err(SchemaError::Policy),
             Some(_) if self.options.ttl_ms.is_some() => Err(SchemaError::DefaultTtl),
-            Some(schema) => schema.check(&self.name),
+            Some(schema) => schema.check(self.role_name()),
         }
     }
 

@@ -9,6 +9,7 @@
 //! | `index` | the definitions of indexes |
 //! | `history` | point-in-time recovery: its period and its window |
 //! | `restore` | the restore of a table to a point in time |
+//! | `kept` | dropped tables that can still be restored |
 //! | `change` | what clients can change |
 //! | `phases` | what nodes change, after their sweeps |
 //! | `losses` | what a loss of data changes |
@@ -20,6 +21,7 @@ mod check;
 mod hidden;
 mod history;
 mod index;
+mod kept;
 mod losses;
 mod phases;
 mod restore;

@@ -146,6 +146,8 @@ Transactions = 20,
     Quotas = 8,
     /// A table has point-in-time recovery, and is restored.
     Histories = 6,
+    /// Tables are replaced, restored in place, truncated and renamed.
+    Names = 6,
 }
 
 impl Feature {
@@ -175,6 +177,7 @@ impl Feature {
             Self::SimultaneousChanges => schedule.extras.has_simultaneous_changes,
             Self::Volumes => schedule.extras.volumes.is_some(),
             Self::Histories => schedule.extras.bank.is_some(),
+            Self::Names => schedule.extras.stock.is_some(),
             Self::Quotas => schedule.extras.tenant_rate.is_some(),
             Self::Objects => schedule.extras.objects.is_some(),
             Self::Items => schedule.extras.items.is_some(),

@@ -158,6 +158,7 @@ pub(crate) struct Checks {
     pub(crate) limits: Verdict,
     pub(crate) outages: Verdict,
     pub(crate) restores: Verdict,
+    pub(crate) names: Verdict,
     pub(crate) volumes: volumes::VolumeChecks,
 }
 
@@ -171,7 +172,7 @@ impl Checks {
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 67] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 68] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -268,6 +269,7 @@ impl Checks {
             (67, "what is within the limits is stored and indexed", &self.limits),
             (68, "keys with a majority are served while others have none", &self.outages),
             (69, "a restore to a point in time is a consistent cut", &self.restores),
+            (70, "clients follow a name to another table", &self.names),
         ]
     }
 

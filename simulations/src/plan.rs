@@ -130,6 +130,8 @@ pub struct Extras {
     pub has_limits: bool,
     /// N and the numbers in each datacenter of a bank with point-in-time recovery, which a program keeps in a table of its own.
     pub bank: Option<(u8, Vec<u8>)>,
+    /// The same for the tables of a program whose names go to other tables.
+    pub stock: Option<(u8, Vec<u8>)>,
     /// Whether the run ends with a long outage, in tables of its own.
     pub has_outage: bool,
     /// Whether the first tables are requested at once, and alterations and drops of one moment go to one node.

@@ -107,7 +107,7 @@ pub use members::{
 };
 pub use order::Order;
 pub use output::{Output, note, say, say_words, write_out};
-pub use point_in_time::PointInTime;
+pub use point_in_time::{PastTables, PointInTime};
 pub use progress::{Lines, Progress, rate};
 pub use render::{Grid, NodeRow, node_rows, render_nodes_table};
 pub use repair::RepairArguments;

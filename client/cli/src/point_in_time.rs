@@ -1,19 +1,24 @@
 //! `quoit restore --at`: has the nodes restore a table to a point in time, and waits for them.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
 use quoit_admin::{ClusterView, STATUS_PATIENCE, safe_text, stored_name};
 use quoit_client::runtime::unless;
-use quoit_client::tracking::{TrackingChange, WaitError};
+use quoit_client::tracking::{ReplacingError, TrackingChange, WaitError, interim_name};
 use quoit_client::{Client, NewTable, TableChangeError, WallTime};
+use quoit_ring::Table;
+use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::consent::Consent;
 use crate::failure::{CommandError, one_line};
 use crate::output::Output;
 use crate::progress::Lines;
-use crate::tables::{find, table_json};
+use crate::tables::names::check_protection;
+use crate::tables::{find, losses, table_json};
 
 /// Pause between two looks at the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,16 +67,30 @@ impl FromStr for PointInTime {
     }
 }
 
+/// What `quoit restore --at` is to do.
+#[derive(Debug, Clone, Copy)]
+pub struct PastTables<'a> {
+    /// The tables; none for all that have point-in-time recovery.
+    pub tables: &'a [String],
+    /// The name of a new table for the only source; `None` for a restore in place.
+    pub into: Option<&'a str>,
+    /// Whether the user has chosen to replace tables that exist.
+    pub replaces: bool,
+    /// Whether the user has agreed to that already.
+    pub consent: Consent,
+    /// Whether a new table gets the indexes of its source.
+    pub has_indexes: bool,
+}
+
 impl PointInTime {
-    /// Restores the table `source` into the new table `into`. `now` is the cluster's clock.
+    /// Restores tables to this time. `now` is the cluster's clock.
     ///
     /// # Errors
     /// The nodes have refused the restore, it has failed, or its end is unknown.
     pub async fn restore(
         self,
         client: &Client,
-        (source, into): (&str, &str),
-        has_indexes: bool,
+        wanted: PastTables<'_>,
         now: WallTime,
         output: Output,
     ) -> Result<(), CommandError> {
@@ -82,51 +101,139 @@ impl PointInTime {
             )),
             Self::At(at) => Some(at),
         };
-        let name = stored_name(into);
-        let mut table = NewTable::restored(into, find(client, source).await?.definition(), at);
-        table
-            .tracking
-            .retain(|change| has_indexes || !matches!(change, TrackingChange::CreateIndex(_)));
-        let record = client.create(table).await.map_err(|error| match error {
-            TableChangeError::Exists => CommandError::BadInput(format!(
-                "the table {into} exists, and a restore needs a new one: choose another name; `quoit tables` shows a restore that has begun"
+        let sources = sources(client, wanted.tables, at).await?;
+        match (wanted.into, sources.as_slice()) {
+            (Some(into), [source]) => {
+                restore_into(client, source, at, into, wanted.has_indexes, output).await
+            }
+            (Some(_), _) => Err(CommandError::BadInput("--into needs one --table".to_owned())),
+            (None, _) if !wanted.has_indexes => Err(CommandError::BadInput(
+                "a table that is restored in place keeps its feed and its indexes: leave out --untracked, or use --into".to_owned(),
             )),
-            error => error.into(),
-        })?;
-        let at = record
-            .table(&name)
-            .and_then(|it| Some(it.restore.as_ref()?.at.utc_text()))
-            .unwrap_or_default();
-        let waited = unless(show_progress(client, &name), client.wait_for_restore(&name)).await;
-        waited.expect("the progress never ends").map_err(|error| match error {
-            WaitError::Withdrawn(reason) => CommandError::NotDone(reason),
-            error => CommandError::Unknown(format!(
-                "the nodes go on with the restore, but {}",
-                one_line(&error)
-            )),
-        })?;
-        let answer = table_json(find(client, into).await?.definition());
-        output.tell(
-            &answer,
-            &format!(
-                "the table {into} has the values that {source} had at {at}; they do not expire"
-            ),
-        )
+            (None, _) => restore_in_place(client, &sources, at, wanted, output).await,
+        }
     }
 }
 
-async fn show_progress(client: &Client, table: &str) {
+/// The tables that had these names at a time. Without names: those that had point-in-time recovery.
+async fn sources(
+    client: &Client,
+    names: &[String],
+    at: Option<WallTime>,
+) -> Result<Vec<Table>, CommandError> {
+    let mut names = BTreeSet::from_iter(names.iter().cloned());
+    if names.is_empty() {
+        let (record, dropped) = (client.refresh_record().await?, client.dropped_tables().await?);
+        let in_use = record.tables.iter().filter(|table| table.history().is_some());
+        let dropped = dropped.iter().filter(|table| at.is_some() && at < table.dropped);
+        names.extend(in_use.chain(dropped).map(|table| table.full_name().to_owned()));
+    }
+    let mut sources = Vec::new();
+    for name in names {
+        sources.push(match client.table_at(&name, at).await? {
+            Some(table) => table,
+            // The table may be very new. Otherwise this gives the usual error.
+            None => find(client, &name).await?.definition().clone(),
+        });
+    }
+    if sources.is_empty() {
+        let text = "no table has point-in-time recovery: restore a snapshot or a backup";
+        return Err(CommandError::BadInput(text.to_owned()));
+    }
+    Ok(sources)
+}
+
+async fn restore_into(
+    client: &Client,
+    source: &Table,
+    at: Option<WallTime>,
+    into: &str,
+    has_indexes: bool,
+    output: Output,
+) -> Result<(), CommandError> {
+    let name = stored_name(into);
+    let mut table = NewTable::restored(into, source, at);
+    table
+        .tracking
+        .retain(|change| has_indexes || !matches!(change, TrackingChange::CreateIndex(_)));
+    client.create(table).await.map_err(|error| match error {
+        TableChangeError::Exists => CommandError::BadInput(format!(
+            "the table {into} exists, and --into needs a new one: choose another name; `quoit tables` shows a restore that has begun"
+        )),
+        error => error.into(),
+    })?;
+    let progress =
+        show_progress(client, std::slice::from_ref(&name), "the nodes go on after Ctrl-C");
+    let waited = unless(progress, client.wait_for_restore(&name)).await;
+    waited.expect("the progress never ends").map_err(|error| match error {
+        WaitError::Withdrawn(reason) => CommandError::NotDone(reason),
+        error => CommandError::Unknown(format!(
+            "the nodes go on with the restore, but {}",
+            one_line(&error)
+        )),
+    })?;
+    let table = find(client, into).await?;
+    let (source, at) = (source.full_name(), time_of(table.definition()));
+    let text = format!("the table {into} has the values that {source} had at {at}");
+    output.tell(&table_json(table.definition()), &text)
+}
+
+async fn restore_in_place(
+    client: &Client,
+    sources: &[Table],
+    at: Option<WallTime>,
+    wanted: PastTables<'_>,
+    output: Output,
+) -> Result<(), CommandError> {
+    let record = client.record();
+    let holders = Vec::from_iter(sources.iter().filter_map(|it| record.table(it.role_name())));
+    if let Some(holder) = holders.first().filter(|_| !wanted.replaces) {
+        return Err(CommandError::BadInput(format!(
+            "nothing was changed: the table {} exists: add --replace, or restore it beside that one with --into NAME",
+            holder.full_name()
+        )));
+    }
+    if !holders.is_empty() {
+        holders.iter().try_for_each(|holder| check_protection(holder))?;
+        let losses = Vec::from_iter(holders.iter().map(|holder| losses::of_replacement(holder)));
+        let loss = format!("the restore replaces what is there: {}", losses.join("; "));
+        wanted.consent.require(client, &loss, "restore")?;
+    }
+    let filled = Vec::from_iter(sources.iter().map(|source| interim_name(source.role_name())));
+    let progress = show_progress(client, &filled, "the tables change only at the end");
+    let restored = unless(progress, client.restore_in_place(sources, at)).await;
+    let record = restored.expect("the progress never ends").map_err(|error| match error {
+        ReplacingError::Begin(error) if !error.is_unknown() => error.into(),
+        ReplacingError::Exchange(error) => error.into(),
+        error => CommandError::NotDone(format!("no table was changed: {}", one_line(&error))),
+    })?;
+    let tables = Vec::from_iter(sources.iter().filter_map(|it| record.table(it.role_name())));
+    let lines = tables.iter().map(|table| {
+        format!("the table {} has the values that it had at {}", table.full_name(), time_of(table))
+    });
+    let answer = json!({ "tables": Vec::from_iter(tables.iter().map(|it| table_json(it))) });
+    output.tell(&answer, &Vec::from_iter(lines).join("\n"))
+}
+
+/// The time to which a table was restored.
+fn time_of(table: &Table) -> String {
+    table.restore.as_ref().map(|restore| restore.at.utc_text()).unwrap_or_default()
+}
+
+async fn show_progress(client: &Client, tables: &[String], remark: &str) {
     let mut lines = Lines::delayed();
     loop {
         // A client with a role for its tables only gets no status.
         let (view, _) = ClusterView::ask(client, STATUS_PATIENCE).await;
         let mut jobs = view.jobs().into_iter().map(|(_, job)| job);
-        let job = jobs.find(|job| job.job == "restore" && job.table.as_deref() == Some(table));
+        let job = jobs.find(|job| {
+            job.job == "restore" && job.table.as_ref().is_some_and(|it| tables.contains(it))
+        });
         let progress = job.map_or("no progress is known yet", |job| match &job.last_error {
             Some(error) if job.keeps_failing => error,
             _ => &job.progress,
         });
-        lines.set(&format!("restoring; the nodes go on after Ctrl-C: {}", safe_text(progress)));
+        lines.set(&format!("restoring; {remark}: {}", safe_text(progress)));
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

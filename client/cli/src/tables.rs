@@ -2,7 +2,8 @@
 
 mod creation;
 mod feeds;
-mod losses;
+pub(crate) mod losses;
+pub(crate) mod names;
 pub(crate) mod quotas;
 mod recovery;
 pub(crate) mod replicas;
@@ -21,7 +22,7 @@ use quoit_client::tracking::TrackingChange;
 use quoit_client::{
     Client, DefaultTtl, Level, TableAlteration, TableError, TableOptions, TableSizes,
 };
-use quoit_protocol::schema::{is_protected, refusal_by_protection};
+use quoit_protocol::schema::is_protected;
 use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, NodeId, Table, WallTime};
 use serde_json::{Value, json};
@@ -36,6 +37,7 @@ use crate::output::{Output, note};
 use crate::render::Grid;
 use creation::{CreateArguments, create};
 use feeds::FeedArguments;
+use names::{DropArguments, RenameArguments, TruncateArguments};
 pub use quotas::QuotaArguments;
 use recovery::RecoveryArguments;
 use replicas::{Replicas, ReplicasParser};
@@ -43,7 +45,7 @@ use replicas::{Replicas, ReplicasParser};
 /// Default N of a new table in a cluster that has enough members.
 const REPLICATION_DEFAULT: usize = 3;
 
-/// List, create, alter and drop tables.
+/// List, create, alter, rename, truncate and drop tables.
 #[derive(Debug, Args)]
 pub struct TablesArguments {
     #[command(subcommand)]
@@ -70,8 +72,18 @@ enum TablesAction {
     /// In a table with a schema, --ttl-attribute and --no-ttl-attribute also apply to the items that exist. The command
     /// reads all items for that.
     Alter(AlterArguments),
-    /// Drop a table and all its data, for good.
+    /// Drop a table and all its data.
+    ///
+    /// With point-in-time recovery, `quoit restore --at` can bring the table back until its window ends.
     Drop(DropArguments),
+    /// Delete all keys of a table at one moment. Its options, indexes, quota and roles stay, and running clients go on.
+    ///
+    /// A feed begins anew, so its cursors end. With point-in-time recovery, `quoit restore --at` can bring the keys back.
+    Truncate(TruncateArguments),
+    /// Give a table another name. No data is copied.
+    ///
+    /// Roles stay with the names. Running clients of the library go on; other programs must use the new name.
+    Rename(RenameArguments),
     /// Do at once what the nodes do for an ordered table or a bucket within a week.
     ///
     /// Lists the keys again that the cluster has lost from the order, and deletes what nothing needs. Run it after `quoit recover`.
@@ -183,14 +195,6 @@ impl AlterArguments {
     }
 }
 
-#[derive(Debug, Args)]
-struct DropArguments {
-    /// The table's name.
-    name: String,
-    #[command(flatten)]
-    consent: Consent,
-}
-
 pub(crate) async fn run(
     client: &Client,
     arguments: &TablesArguments,
@@ -204,7 +208,13 @@ pub(crate) async fn run(
         Some(TablesAction::Alter(arguments)) => alter(client, arguments, output.of_change()).await,
         Some(TablesAction::Tidy { name }) => tidying::tidy(client, name, output).await,
         Some(TablesAction::Drop(arguments)) => {
-            drop_table(client, arguments, output.of_change()).await
+            names::drop_table(client, arguments, output.of_change()).await
+        }
+        Some(TablesAction::Truncate(arguments)) => {
+            names::truncate(client, arguments, output.of_change()).await
+        }
+        Some(TablesAction::Rename(arguments)) => {
+            names::rename(client, arguments, output.of_change()).await
         }
     }
 }
@@ -320,36 +330,24 @@ async fn alter_options(
     Ok((record, unconfirmed))
 }
 
-async fn drop_table(
-    client: &Client,
-    arguments: &DropArguments,
-    output: Output,
-) -> Result<(), CommandError> {
-    let name = &arguments.name;
-    let record = client.record();
-    let table = record.table(&stored_name(name));
-    // The nodes enforce the protection. This check spares the user a question whose answer cannot matter.
-    if let Some(refusal) = table.and_then(refusal_by_protection) {
-        return Err(CommandError::BadInput(format!("not dropped: {refusal}")));
-    }
-    arguments.consent.require(client, &losses::of_drop(name, table), name)?;
-    client.drop_table(&stored_name(name)).await?;
-    output.tell(&json!({ "dropped": name }), &format!("the table {name} and its data are dropped"))
-}
-
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
     let (view, forbidden) = ClusterView::ask_reachable(client).await;
+    let dropped = client.dropped_tables().await?;
     if output.is_json() {
-        return output.json(&list_json(&view));
+        let mut answer = list_json(&view);
+        if !dropped.is_empty() {
+            answer["dropped"] = dropped.iter().map(names::dropped_json).collect();
+        }
+        return output.json(&answer);
     }
-    if view.record.tables.is_empty() {
+    if view.record.tables.is_empty() && dropped.is_empty() {
         note(&format!(
             "there are no tables; make one with `{} tables create NAME`",
             command::client()
         ));
         return Ok(());
     }
-    output.text(&render(&view))?;
+    output.text(&(render(&view) + &names::render(&dropped)))?;
     note(&match forbidden {
         Some(_) => "KEYS, TOMBSTONES and BYTES need a role for the whole cluster".to_owned(),
         None => footnote(&view),

@@ -12,6 +12,7 @@ use crate::facts::{Blank, Describe, Facts, Part, Target, requests};
 use crate::feed::{LanePage, ReadLane};
 use crate::hello::{Hello, Welcome};
 use crate::index::{ExportIndex, IndexPage, QueryIndex};
+use crate::kept::{AskKeptTables, KeptTables};
 use crate::members::{AskMembers, ChangeMembers, Members};
 use crate::past::{PastPage, ReadPast};
 use crate::record::{AskNewerRecord, AskRecord, RecordAnswer};
@@ -64,6 +65,7 @@ requests! {
         ScanFolders(Box<ScanFolders>) = 54,
         ReadPast(Box<ReadPast>) = 55,
         AskNewerRecord(AskNewerRecord) = 56,
+        AskKeptTables(AskKeptTables) = 57,
     }
 }
 
@@ -118,6 +120,7 @@ crate::messages! {
         KeyPage(KeyPage) = 105,
         PartGaps(PartGaps) = 106,
         PastPage(Box<PastPage>) = 107,
+        KeptTables(KeptTables) = 108,
     }
 }
 
@@ -147,6 +150,7 @@ impl ClientResponse {
             | Self::Edited(_)
             | Self::Transacted(_)
             | Self::PartGaps(_)
+            | Self::KeptTables(_)
             | Self::Origins(_) => None,
         }
     }

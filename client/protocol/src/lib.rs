@@ -20,6 +20,7 @@ pub mod frame;
 mod get;
 mod hello;
 pub mod index;
+pub mod kept;
 pub mod members;
 pub mod message;
 mod page;

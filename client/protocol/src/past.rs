@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use quoit_ring::tracking::{HISTORY_SINCE, Restore};
-use quoit_ring::{Epoch, TableId, WallTime};
-use serde::{Deserialize, Serialize};
+use quoit_ring::{Epoch, HybridTime, TableId, WallTime};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::{Head, Key};
@@ -59,7 +60,7 @@ pub struct PastPage {
 }
 
 /// The value of a key at a point in time.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct PastValue {
     /// The key.
     pub key: Key,
@@ -67,6 +68,24 @@ pub struct PastValue {
     pub bytes: Option<Bytes>,
     /// Its end-to-end checksum.
     pub checksum: u64,
+    /// When the value expires; `None` if it never does.
+    #[serde(default)]
+    pub expires: Option<HybridTime>,
+}
+
+/// A value that expires is a map, because histories store these bytes for nodes of all versions. A node of protocol 8 would refuse a
+/// longer array, but skips an unknown field of a map.
+impl Serialize for PastValue {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self { key, bytes, checksum, expires } = self;
+        let Some(expires) = expires else { return (key, bytes, checksum).serialize(serializer) };
+        let mut fields = serializer.serialize_map(Some(4))?;
+        fields.serialize_entry("key", key)?;
+        fields.serialize_entry("bytes", bytes)?;
+        fields.serialize_entry("checksum", checksum)?;
+        fields.serialize_entry("expires", expires)?;
+        fields.end()
+    }
 }
 
 impl ReadPast {
@@ -108,5 +127,29 @@ impl Describe for ReadPast {
             PastPart::Batch { partition, .. } => partition.len(),
         };
         report(Part::Other, bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_keeps_its_expiry_and_nodes_of_protocol_8_read_it() {
+        #[derive(Debug, PartialEq, Deserialize)]
+        struct ReleasedValue {
+            key: Key,
+            bytes: Option<Bytes>,
+            checksum: u64,
+        }
+        let key = Key { partition: "ann".into(), sort: Bytes::new() };
+        let bytes = Some(Bytes::from_static(b"signed in"));
+        for expires in [None, Some(HybridTime(7))] {
+            let value = PastValue { key: key.clone(), bytes: bytes.clone(), checksum: 3, expires };
+            let encoded = rmp_serde::to_vec(&value).expect("plain data");
+            assert_eq!(crate::decode::<PastValue>(&encoded).ok(), Some(value));
+            let released = ReleasedValue { key: key.clone(), bytes: bytes.clone(), checksum: 3 };
+            assert_eq!(crate::decode(&encoded).ok(), Some(released));
+        }
     }
 }

@@ -10,12 +10,12 @@
 use std::collections::BTreeMap;
 
 pub use quoit_ring::access::{Grant, ParseRoleError, Role};
-use quoit_ring::{ClusterRecord, TableId};
+use quoit_ring::{ClusterRecord, Table, TableId};
 
-use crate::ClientRequest;
 use crate::facts::Needs;
 use crate::share::{Tenant, leaves_room};
 use crate::transaction::Step;
+use crate::{ChangeTables, ClientRequest, TableChange};
 
 /// The name and the permissions of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,7 +156,7 @@ impl Rights {
         record: Option<&ClusterRecord>,
     ) -> Option<String> {
         let name_of = |table: TableId| {
-            record.and_then(|record| record.table_or_owner(table)).map(|table| table.name.as_str())
+            record.and_then(|record| record.table_or_owner(table)).map(Table::role_name)
         };
         let refuse = |needs| {
             self.refuse(match needs {
@@ -172,6 +172,18 @@ impl Rights {
             };
             if let Some(reason) = transact.steps.iter().map(needs).find_map(refuse) {
                 return Some(reason);
+            }
+        }
+        if let ClientRequest::ChangeTables(ChangeTables { change, .. }) = message {
+            match change {
+                TableChange::Rename { renamings, .. } => {
+                    let mut names =
+                        renamings.iter().flat_map(|it| [it.from.clone(), it.stored_name()]);
+                    return names.find_map(|name| self.refuse(Need::Change(&name)));
+                }
+                // The name may be free, but no table is created.
+                TableChange::Purge { name, .. } => return self.refuse(Need::Change(name)),
+                _ => {}
             }
         }
         let needs = message.facts().needs;
@@ -190,7 +202,7 @@ impl Rights {
             return None;
         }
         let held =
-            record.visible_tables().filter(|it| self.role_in(&it.name) == Role::Admin).count();
+            record.owning_tables().filter(|it| self.role_in(it.role_name()) == Role::Admin).count();
         (!leaves_room(held, record.free_tables())).then(|| {
             format!(
                 "{} has {held} tables, and the rest is for other clients: drop one first",

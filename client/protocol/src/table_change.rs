@@ -2,7 +2,8 @@
 
 use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
 use quoit_ring::{
-    ConflictPolicy, Epoch, QuotaChange, TableAlteration, TableId, TableOptions, TableSchema,
+    ConflictPolicy, Epoch, QuotaChange, RENAMING_SINCE, Renaming, TableAlteration, TableId,
+    TableOptions, TableSchema,
 };
 use serde::{Deserialize, Serialize};
 
@@ -157,12 +158,34 @@ pub enum TableChange {
         /// The table.
         table: TableId,
     },
+    /// The same as `DropExactly`, but the table is not kept for restores. It may be one that is kept.
+    Purge {
+        /// The name that the table has, or had until its drop.
+        name: String,
+        /// The table.
+        table: TableId,
+    },
+    /// Replace a table by an empty one with the same definition.
+    Truncate {
+        /// Name of the table.
+        name: String,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
+    /// Give names to tables. All changes take effect, or none. If the tables have these names, nothing changes.
+    Rename {
+        /// The tables and their names.
+        renamings: Vec<Renaming>,
+        /// As in [`TableChange::CreateWithSchema`].
+        since: Epoch,
+    },
 }
 
 impl TableChange {
-    /// The table's name.
+    /// The table's name; for several tables, that of the first one.
     pub fn table(&self) -> &str {
         match self {
+            Self::Rename { renamings, .. } => renamings.first().map_or("", |first| &first.from),
             Self::Create { name, .. }
             | Self::Drop { name }
             | Self::Alter { name, .. }
@@ -175,6 +198,8 @@ impl TableChange {
             | Self::CreateForVolumes { name, .. }
             | Self::ConfigureBucket { name, .. }
             | Self::ChangeQuota { name, .. }
+            | Self::Purge { name, .. }
+            | Self::Truncate { name, .. }
             | Self::DropExactly { name, .. } => name,
         }
     }
@@ -189,6 +214,9 @@ impl TableChange {
             | Self::CreateForVolumes { .. }
             | Self::ConfigureBucket { .. }
             | Self::ChangeQuota { .. }
+            | Self::Purge { .. }
+            | Self::Truncate { .. }
+            | Self::Rename { .. }
             | Self::DropExactly { .. } => &[],
             Self::CreateWithSchema { tracking, .. }
             | Self::SetSchema { tracking, .. }
@@ -221,6 +249,7 @@ impl TableChange {
             | Self::ConfigureBucket { .. }
             | Self::DropExactly { .. } => ORDERED_SINCE,
             Self::ChangeQuota { .. } => QUOTAS_SINCE,
+            Self::Purge { .. } | Self::Truncate { .. } | Self::Rename { .. } => RENAMING_SINCE,
         }
     }
 }
@@ -247,8 +276,11 @@ impl Describe for ChangeTables {
             | TableChange::CreateWithSchema { .. } => ("create_table", Repeat::InSequence),
             TableChange::SetSchema { .. } => ("alter_table", Repeat::InSequence),
             TableChange::DropExactly { .. } => ("drop_table", Repeat::InSequence),
+            TableChange::Purge { .. } => ("purge_table", Repeat::InSequence),
+            TableChange::Rename { .. } => ("rename_table", Repeat::InSequence),
             // A repetition could hit a newer table of the same name, or undo another client's change.
             TableChange::Drop { .. } => ("drop_table", Repeat::Never),
+            TableChange::Truncate { .. } => ("truncate_table", Repeat::Never),
             TableChange::Alter { .. }
             | TableChange::Track { .. }
             | TableChange::ConfigureBucket { .. } => ("alter_table", Repeat::Never),
@@ -277,6 +309,13 @@ impl Describe for ChangeTables {
     }
 
     fn audit_target(&self) -> Option<String> {
+        if let TableChange::Rename { renamings, .. } = &self.change {
+            let text = |it: &Renaming| {
+                let replacing = if it.replaces.is_some() { ", which is replaced" } else { "" };
+                format!("{} to {}{replacing}", it.from, it.to)
+            };
+            return Some(Vec::from_iter(renamings.iter().map(text)).join("; "));
+        }
         let table = self.change.table();
         let changes: Vec<String> = self.change.tracking().iter().map(audit_text).collect();
         Some(match changes.is_empty() {

@@ -126,7 +126,7 @@ impl Session {
         let Attempt { operation: id, node, link, is_counted, .. } = self.attempts[&request];
         let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
         let is_for_keys = pending.routing.is_some() && is_counted;
-        let Request { message: asked, only_node } = &pending.operation.request;
+        let Request { message: asked, only_node, .. } = &pending.operation.request;
         let routing = || pending.routing.expect("the operation was sent");
         let record = || self.record.as_ref().expect("the operation was sent");
         let is_of_other_node =

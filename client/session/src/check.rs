@@ -229,7 +229,7 @@ pub(crate) fn verify_lane(
 
 /// Checks the values on a page of a table's past.
 pub(crate) fn verify_past(page: &PastPage, record: &ClusterRecord) -> Result<(), AnswerFault> {
-    let good = |PastValue { key, bytes, checksum }: &PastValue| {
+    let good = |PastValue { key, bytes, checksum, .. }: &PastValue| {
         bytes
             .as_ref()
             .is_none_or(|it| value_checksum(record.token(&key.partition), it) == *checksum)
@@ -262,6 +262,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::Traced(_)
         | ClientResponse::Snapshots(_)
         | ClientResponse::PartGaps(_)
+        | ClientResponse::KeptTables(_)
         | ClientResponse::PastPage(_)
         | ClientResponse::Origins(_)
         | ClientResponse::Access(_)

@@ -8,7 +8,7 @@ use quoit_protocol::facts::Repeat;
 use quoit_protocol::transaction::{Transacted, TransactionId};
 use quoit_protocol::{Cause, Class};
 use quoit_protocol::{ClientRequest, ClientResponse, Failure, Got, Page, Stage, TraceId, Written};
-use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, TableId};
+use quoit_ring::{ClusterRecord, Level, LevelError, NodeId, Table, TableId};
 
 use crate::{DatacenterError, Instant, Throttling, Trail};
 
@@ -70,6 +70,8 @@ pub struct Request {
     pub(crate) message: ClientRequest,
     /// The only node that can answer; `None` if several can.
     pub(crate) only_node: Option<NodeId>,
+    /// The table as the caller knows it, if the request is for whichever table has this one's name.
+    pub(crate) follows: Option<Arc<Table>>,
 }
 
 impl Request {
@@ -81,7 +83,13 @@ impl Request {
     /// A request for this node alone, if there is one. Such a request is sent at most once: its caller knows whether this
     /// node is still the one to ask.
     pub fn to(only_node: Option<NodeId>, message: impl Into<ClientRequest>) -> Self {
-        Self { message: message.into(), only_node }
+        Self { message: message.into(), only_node, follows: None }
+    }
+
+    /// Lets a request for the keys of `table` go to its [successor](ClusterRecord::successor_of), also between two attempts.
+    #[must_use]
+    pub fn following(self, table: Option<Arc<Table>>) -> Self {
+        Self { follows: table, ..self }
     }
 
     /// Whether a node with this protocol is asked for its record only if that is newer. The record of one named node is passed on

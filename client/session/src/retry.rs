@@ -79,8 +79,11 @@ impl Session {
         pending.is_change_unknown_to_nodes |= needs_plain_write;
         // A write that may be done is sent again only if it is repeatable. A change takes effect once however often it
         // is sent, so the failure's code alone decides.
+        // Whatever a write has done in a dropped table is gone, so the table that has the name now gets the write.
+        let may_follow = failure.code == FailureCode::UnknownTable
+            && pending.operation.request.follows.is_some();
         let again = if in_doubt && !is_change {
-            pending.operation.request.is_repeatable()
+            pending.operation.request.is_repeatable() || may_follow
         } else {
             is_transient(failure.code, &pending.operation.request)
         };

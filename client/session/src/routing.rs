@@ -171,8 +171,13 @@ impl Session {
                 transaction::complete(transact, record, &mut self.random)?;
             }
         }
+        pending.follow_name(record);
         let request = &pending.operation.request;
         let table = match request.table() {
+            // The source of a restore may be a kept table, which only the nodes know.
+            Some(id) if matches!(request.message, ClientRequest::ReadPast(_)) => {
+                record.table_by_id(id)
+            }
             Some(id) => Some(record.table_or_owner(id).ok_or(OperationError::UnknownTable(id))?),
             None => None,
         };
@@ -264,6 +269,29 @@ impl Session {
             self.peers.node_mut(node).expect("a chosen node is known").on_sent(now);
         }
         effects.push(Effect::Send { link, request, message });
+    }
+}
+
+impl Pending {
+    /// Directs the request to the table that its caller means in this record.
+    fn follow_name(&mut self, record: &ClusterRecord) {
+        let Request { message, follows: Some(meant), .. } = &mut self.operation.request else {
+            return;
+        };
+        let Blank::Head(head) = message.blank() else { return };
+        let Some(successor) = record.successor_of(meant).filter(|it| it.id != head.table) else {
+            return;
+        };
+        // An attempt may have written to the former table. That does no harm only if the table is dropped.
+        let is_first = self.trail.attempts == 0;
+        if !is_first && self.uncertain > 0 && record.table_by_id(head.table).is_some() {
+            return;
+        }
+        head.table = successor.id;
+        if let ClientRequest::Get(get) = message {
+            // The new table never gets the versions that a session has seen in the former one.
+            get.at_least = Default::default();
+        }
     }
 }
 

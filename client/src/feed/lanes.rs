@@ -43,7 +43,7 @@ impl Table {
     /// # Errors
     /// [`WatchError::CursorExpired`] if the table has the feed no more, or [`WatchError::Read`].
     pub async fn lane_bounds(&self, feed: FeedId, lane: Lane) -> Result<LaneBounds, WatchError> {
-        let request = ReadLane::new(self.definition.id, feed, lane, LanePosition::Oldest);
+        let request = ReadLane::new(self.present_id(), feed, lane, LanePosition::Oldest);
         let page = self.lane_page(ReadLane { limit: 0, ..request }).await?;
         Ok(LaneBounds { oldest: page.first, next: page.end })
     }
@@ -63,7 +63,7 @@ impl Table {
     ) -> Result<LaneEvents, WatchError> {
         let wait_ms =
             u32::try_from(wait.as_millis()).unwrap_or(u32::MAX).min(ReadLane::WAIT_MS_MAX);
-        let request = ReadLane::new(self.definition.id, feed, lane, LanePosition::Number(from));
+        let request = ReadLane::new(self.present_id(), feed, lane, LanePosition::Number(from));
         let page = self.checked_lane_page(ReadLane { limit, wait_ms, ..request }).await?;
         let events = page.events.into_iter().map(|(number, it)| Event::new(lane, number, it));
         let has_ended = page.outcome == LaneOutcome::Ended;
@@ -96,7 +96,7 @@ impl Table {
 
     /// Reads a page. If a loss of data has ended the feed, the last page must not tell a reader that it has all events.
     async fn checked_lane_page(&self, request: ReadLane) -> Result<LanePage, WatchError> {
-        let feed = request.feed;
+        let (table, feed) = (request.head.table, request.feed);
         let page = self.lane_page(request).await?;
         if page.outcome != LaneOutcome::Ended {
             return Ok(page);
@@ -105,7 +105,7 @@ impl Table {
         if record.epoch < page.epoch {
             record = Client::of_table(self).refresh_record().await?;
         }
-        let tracking = record.table_by_id(self.definition.id).and_then(|it| it.tracking.as_ref());
+        let tracking = record.table_by_id(table).and_then(|it| it.tracking.as_ref());
         let feed = tracking.and_then(|tracking| tracking.feed_by_id(feed));
         match feed.map(|feed| (feed.phase, feed.is_interrupted)) {
             Some((_, true)) if page.events.is_empty() => Err(WatchError::CursorExpired),

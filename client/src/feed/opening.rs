@@ -28,21 +28,37 @@ impl Table {
     /// # Errors
     /// See [`WatchError`].
     pub async fn watch(&self, scope: Scope, start: Start) -> Result<Watch, WatchError> {
-        let (filter, mut openings) = (scope.into_filter(), 0);
+        let filter = scope.into_filter();
+        loop {
+            let table = self.present();
+            match table.open_watch(filter.clone(), &start).await {
+                Err(_) if self.is_replaced(table.definition.id) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// A watch stays with its table, because the feed of a successor does not tell what the replacement has changed.
+    async fn open_watch(
+        &self,
+        filter: Option<KeyFilter>,
+        start: &Start,
+    ) -> Result<Watch, WatchError> {
+        let mut openings = 0;
         loop {
             openings += 1;
             // The client hears of a feed that is turned on or off only if it asks.
             let mut record = self.driver.record();
-            if self.plan(&record, filter.as_ref(), &start).is_err() {
+            if self.plan(&record, filter.as_ref(), start).is_err() {
                 record = Client::of_table(self).refresh_record().await?;
             }
             // Another client may have been told that the feed is active, before the node that was asked has heard of it.
             if let Err(WatchError::NotActive { .. } | WatchError::NoFeed { .. }) =
-                self.plan(&record, filter.as_ref(), &start)
+                self.plan(&record, filter.as_ref(), start)
             {
                 record = Client::of_table(self).newest_record().await?;
             }
-            let plan = self.plan(&record, filter.as_ref(), &start)?;
+            let plan = self.plan(&record, filter.as_ref(), start)?;
             let pages = self.first_pages(&plan, filter.as_ref()).await;
             let is_in_doubt = match &pages {
                 Ok(pages) => pages.iter().any(|page| page.epoch > record.epoch),
@@ -50,7 +66,7 @@ impl Table {
             };
             if is_in_doubt && openings < OPENINGS_MAX && !matches!(start, Start::Cursor(_)) {
                 let newest = Client::of_table(self).refresh_record().await?;
-                if self.plan(&newest, filter.as_ref(), &start)? != plan {
+                if self.plan(&newest, filter.as_ref(), start)? != plan {
                     continue;
                 }
             }

@@ -110,7 +110,14 @@ impl RestorePass {
         on_progress: &(impl Fn(String) + Sync),
     ) -> Result<(), RestorePassError> {
         let (record, copier) = (client.record(), &self.copier);
-        let definition = copier.restore.source_in(&record).map_err(RestorePassError::Impossible)?;
+        let dropped = match record.table_by_id(copier.restore.source) {
+            Some(_) => Vec::new(),
+            None => client.dropped_tables().await?,
+        };
+        let definition = copier.restore.source_in(&record.tables);
+        let definition =
+            definition.or_else(|reason| copier.restore.source_in(&dropped).or(Err(reason)));
+        let definition = definition.map_err(RestorePassError::Impossible)?;
         let source = &client
             .table_of(definition)
             .with_profile(&Profile::new().throttling(Throttling::Exempt));
@@ -226,7 +233,7 @@ impl Copier {
 
     async fn write(
         &self,
-        PastValue { key, bytes, checksum }: PastValue,
+        PastValue { key, bytes, checksum, expires }: PastValue,
     ) -> Result<(), RestorePassError> {
         let impossible = |why: &str| {
             let start = String::from_utf8_lossy(&key.partition[..key.partition.len().min(80)]);
@@ -234,8 +241,12 @@ impl Copier {
         };
         let value =
             bytes.ok_or_else(|| impossible("was too large for the history: use a backup"))?;
-        // With its old expiry, a restored value could vanish at once.
-        let action = KeyAction::PutExpiring { value, checksum, expiry: Expiry::Never };
+        let expiry = match self.target.schema() {
+            // An item expires by its attribute in the new table.
+            Some(_) => Expiry::Never,
+            None => Expiry::from(expires),
+        };
+        let action = KeyAction::PutExpiring { value, checksum, expiry };
         let condition = KeyCondition::Context(Bytes::from_static(RESTORING_CONTEXT));
         let mut pauses = Backoff::new(50, 3_000).take(RETRIES_MAX);
         loop {

@@ -327,7 +327,7 @@ impl Table {
         let error_of = |error| WriteError::from_session(error, self.name());
         let mut submission = self
             .driver
-            .submit(request, None, &self.profile)
+            .submit(self.directed(request), None, &self.profile)
             .map_err(|error| ChangeFailure::Failed { id: repeats, error: error_of(error) })?;
         let Some(ended) = submission.ended().await else {
             return Err(ChangeFailure::Failed { id: repeats, error: WriteError::Closed });

@@ -158,7 +158,7 @@ impl Table {
         let condition = given.map_or(Condition::Absent, |it| Condition::Unchanged(it.as_bytes()));
         let (read, write) = self.levels();
         let record = self.driver.record();
-        let newest = record.table_by_id(self.definition.id).unwrap_or(&self.definition);
+        let newest = self.definition_in(&record).unwrap_or(&self.definition);
         let (read, write) = condition::levels_in(&record, newest, read, write).map_err(|why| {
             ConditionError::NotPromised { table: self.name().to_owned(), why: why.to_string() }
         })?;

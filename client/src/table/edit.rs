@@ -257,7 +257,8 @@ impl Table {
             Err(reason) => Err(EditError::invalid(reason)),
             Ok(edit) => {
                 let request = EditKey::new(self.definition.id, key, edit.clone(), chosen);
-                let submitted = self.driver.submit(Request::new(request), None, &self.profile);
+                let submitted =
+                    self.driver.submit(self.directed(Request::new(request)), None, &self.profile);
                 submitted.map_err(|it| error_of(WriteError::from_session(it, self.name()), repeats))
             }
         };

@@ -145,7 +145,7 @@ impl Table {
         self.definition
             .facts()
             .has_directory
-            .then(|| Worker::new(self.directory(), &self.definition, counts))
+            .then(|| Worker::new(self.directory(), &self.present().definition, counts))
     }
 
     /// Whether the writes of this handle must keep a directory. Those to a bucket go straight to the nodes, which refuse them.
@@ -173,7 +173,7 @@ impl Table {
     }
 
     pub(crate) fn directory(&self) -> Directory {
-        let (id, record) = (self.definition.id, self.driver.record());
+        let (id, record) = (self.present_id(), self.driver.record());
         let mut views = self.driver.views.lock().unwrap_or_else(PoisonError::into_inner);
         if !views.contains_key(&id) {
             views.retain(|table, _| record.table_by_id(*table).is_some());
@@ -190,7 +190,24 @@ impl Table {
         repeats: Option<ChangeId>,
     ) -> Result<(Box<Changed>, Service), ChangeFailure> {
         let began = self.driver.runtime.now();
-        match self.directory().change(key, condition, action, repeats).await {
+        let mut repeats = repeats;
+        let outcome = loop {
+            let id = self.present_id();
+            match self
+                .directory()
+                .change(key.clone(), condition.clone(), action.clone(), repeats)
+                .await
+            {
+                // Whatever the change has done in a dropped table is gone. But it may have reached the new one just now.
+                Err(error) if self.is_replaced(id) => {
+                    if let Error::Unknown { change, .. } = error {
+                        repeats = change.or(repeats);
+                    }
+                }
+                outcome => break outcome,
+            }
+        };
+        match outcome {
             Ok(Answered { answer, service }) => {
                 Ok((answer, Service::new(service, Level::Quorum, self.driver.runtime.since(began))))
             }
@@ -227,7 +244,13 @@ impl OrderedScan {
             return Ok(None);
         }
         let limit = u32::try_from(self.left).unwrap_or(u32::MAX).min(page_items);
-        let values = table.directory().next_values(&mut self.cursor, limit).await;
+        let values = loop {
+            let id = table.present_id();
+            match table.directory().next_values(&mut self.cursor, limit).await {
+                Err(_) if table.is_replaced(id) => {}
+                values => break values,
+            }
+        };
         let values = values
             .map_err(|error| ReadError::from_session(of_session(error, table), table.name()))?;
         let item = |(partition, got): (Bytes, quoit_protocol::Got)| Item {

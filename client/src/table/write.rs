@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quoit_protocol::change::{KeyAction, KeyCondition};
 use quoit_protocol::{Key, Write};
-use quoit_ring::ConflictPolicy;
+use quoit_ring::{ConflictPolicy, TableId};
 use quoit_session::{Answer, Request};
 
 use crate::client::Submission;
@@ -15,7 +15,7 @@ use crate::{Context, IntoKey, Service, Table, WriteError, Written};
 #[derive(Debug)]
 pub(crate) enum BegunWrite {
     /// A single request. With a session, it includes the key.
-    Sent { submission: Submission, of_session: Option<Key> },
+    Sent { submission: Submission, of_session: Option<(TableId, Key)> },
     /// A write to an ordered table takes several requests, so it has a task.
     Ordered(Task<Result<Written, WriteError>>),
 }
@@ -109,11 +109,11 @@ impl Table {
             let task = self.driver.runtime.begin(self.clone().write_ordered(key, value));
             return Ok(BegunWrite::Ordered(task));
         }
-        let of_session = self.profile.session.is_some().then(|| key.clone());
+        let of_session = self.profile.session.is_some().then(|| (self.present_id(), key.clone()));
         let request = self.write_request(key, value, context);
         let submission = self
             .driver
-            .submit(request, self.profile.write_level, &self.profile)
+            .submit(self.directed(request), self.profile.write_level, &self.profile)
             .map_err(|error| WriteError::from_session(error, self.name()))?;
         Ok(BegunWrite::Sent { submission, of_session })
     }
@@ -158,8 +158,8 @@ impl Table {
             Answer::Written(written) => written,
             other => unreachable!("a write is answered with `Written`, not {other:?}"),
         };
-        if let (Some(session), Some(key)) = (&self.profile.session, of_session) {
-            session.on_written(self.definition.id, key, &written.context, written.dot);
+        if let (Some(session), Some((table, key))) = (&self.profile.session, of_session) {
+            session.on_written(table, key, &written.context, written.dot);
         }
         let (_, level) = self.levels();
         Ok(Written::new(written, Service::new(done.service, level, done.took)))

@@ -34,7 +34,7 @@ impl Table {
     ) -> Result<Arc<ClusterRecord>, TableChangeError> {
         let (client, name) = (Client::of_table(self), self.name().to_owned());
         let (table, changes, since) =
-            (self.definition.id, Vec::from_iter(changes), client.record().epoch);
+            (self.present_id(), Vec::from_iter(changes), client.record().epoch);
         client
             .change_tables(self.name(), TableChange::ChangeQuota { name, table, changes, since })
             .await

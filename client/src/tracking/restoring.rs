@@ -12,20 +12,14 @@ use crate::{Client, NewKind, NewTable, TableChangeError};
 impl NewTable {
     /// A table that the nodes fill with the values that `source` had at a time, or at the latest possible one.
     ///
-    /// It has the kind, the replicas, the indexes and the DynamoDB settings of the source. It has no feed and no point-in-time
-    /// recovery, and its values do not expire.
+    /// It has the kind, the options, the indexes and the DynamoDB settings of the source, and its values keep their expiry. It has
+    /// no feed and no point-in-time recovery. The source may be a [dropped table](Client::table_at).
     pub fn restored(name: &str, source: &Table, at: Option<WallTime>) -> Self {
-        let options = TableOptions {
-            replication: source.replicas_max(),
-            ttl_ms: None,
-            ..source.options.clone()
-        };
+        let options = TableOptions { replication: source.replicas_max(), ..source.options.clone() };
         let mut table =
             Self::like(name, source, options).in_datacenters(source.datacenters.clone());
         if let NewKind::Items { schema, .. } = &mut table.kind {
-            let settings = std::mem::take(&mut schema.settings);
-            **schema = crate::TableSchema::new(name, schema.keys.clone());
-            schema.settings = settings;
+            **schema = schema.without_items();
         }
         let indexes = source
             .indexes()

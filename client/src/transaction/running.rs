@@ -6,7 +6,7 @@ use quoit_protocol::WriteId;
 use quoit_protocol::transaction::{
     Step, StepResult, StepVerdict, Transact, Transacted, TransactionVerdict,
 };
-use quoit_ring::{HybridTime, Level};
+use quoit_ring::{ClusterRecord, HybridTime, Level, TableId};
 use quoit_session::{Answer, Request};
 
 use super::{
@@ -22,7 +22,20 @@ impl Transaction {
     /// # Errors
     /// See [`TransactionError`].
     pub async fn run(&self) -> Result<Committed, TransactionError> {
-        let transact = self.request()?;
+        loop {
+            let transact = self.request()?;
+            let tables = Vec::from_iter(transact.steps.iter().map(|step| step.table));
+            let outcome = self.submit(transact).await;
+            let is_replaced = |(entry, table): (&Entry, TableId)| entry.table.is_replaced(table);
+            // A transaction that may be done is never sent to other tables: some of its own may still be in use.
+            let is_not_done = outcome.as_ref().is_err_and(|error| !error.class().is_unknown);
+            if !is_not_done || !self.entries.iter().zip(tables).any(is_replaced) {
+                return outcome;
+            }
+        }
+    }
+
+    async fn submit(&self, transact: Box<Transact>) -> Result<Committed, TransactionError> {
         let writes = transact.writes();
         let profile = self.profile.clone().or(&self.entries[0].table.profile);
         let submitted = self.client.driver.submit(Request::new(transact), None, &profile);
@@ -50,7 +63,9 @@ impl Transaction {
 
     /// The request, if nothing that the client can see stands against it. It has at least one step.
     fn request(&self) -> Result<Box<Transact>, TransactionError> {
-        let steps = (1..).zip(&self.entries).map(|(number, entry)| self.step(number, entry));
+        // One record names all tables, so a transaction never has some from before an exchange of names, and some from after.
+        let record = self.client.record();
+        let steps = (1..).zip(&self.entries).map(|(number, it)| self.step(number, it, &record));
         let steps = steps.collect::<Result<_, _>>()?;
         let transact = Transact::new(steps, self.idempotency_id.clone(), self.repeats);
         let checked = if transact.is_named { transact.check() } else { transact.check_steps() };
@@ -71,7 +86,12 @@ impl Transaction {
         Ok(transact)
     }
 
-    fn step(&self, number: usize, entry: &Entry) -> Result<Step, TransactionError> {
+    fn step(
+        &self,
+        number: usize,
+        entry: &Entry,
+        record: &ClusterRecord,
+    ) -> Result<Step, TransactionError> {
         let Entry { table, key, work } = entry;
         let invalid = |reason: &str| TransactionError::Invalid {
             reason: format!("action {number}: {reason}"),
@@ -86,7 +106,8 @@ impl Transaction {
             return Err(TransactionError::NotRegister { table: table.name().to_owned(), policy });
         }
         let work = work.clone().map_err(|reason| invalid(&reason))?;
-        Ok(Step { table: table.definition.id, key: key.clone(), work })
+        let table = table.definition_in(record).unwrap_or(&table.definition).id;
+        Ok(Step { table, key: key.clone(), work })
     }
 
     fn results(&self, answer: Transacted) -> Result<Option<Vec<KeyResult>>, TransactionError> {
@@ -114,7 +135,7 @@ impl Transaction {
     ) -> TransactionError {
         let record = self.client.record();
         let mut tables = self.entries.iter().map(|entry| &entry.table);
-        let dropped = tables.find(|table| record.table_by_id(table.definition.id).is_none());
+        let dropped = tables.find(|table| table.definition_in(&record).is_none());
         let table = dropped.unwrap_or(&self.entries[0].table).name();
         match (error, repeatable) {
             (error, Some(id)) if writes => {

@@ -517,6 +517,9 @@ impl State {
                     | TableChange::ConfigureBucket { .. }
                     | TableChange::ChangeQuota { .. }
                     | TableChange::CreateForVolumes { .. }
+                    | TableChange::Purge { .. }
+                    | TableChange::Truncate { .. }
+                    | TableChange::Rename { .. }
                     | TableChange::DropExactly { .. } => {
                         return failure(FailureCode::Invalid, false, "it has no buckets").into();
                     }

@@ -18,6 +18,7 @@ mod fragments;
 mod holds;
 mod indexes;
 mod jobs;
+mod kept_tables;
 mod membership;
 mod names;
 mod peers;

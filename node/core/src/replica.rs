@@ -214,6 +214,8 @@ pub fn admit(
     let stands_in = table.options.sloppy && !record.is_primary(own, head.vnode, placement);
     let learns = is_learner(record, own, head.vnode, table);
     match request {
+        // Only clients read so, and their coordinator has missed the drop. Restores and repairs use pages and rounds.
+        ReplicaRequest::Read(_) if table.is_kept() => Err(Refusal::UnknownTable),
         ReplicaRequest::Read(read) if stands_in => Ok(StorageRequest::ReadStandIns {
             key: stored_key(record, head, &read.key)?,
             primaries: record.primaries(head.vnode, placement).collect(),

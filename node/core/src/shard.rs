@@ -102,6 +102,8 @@ pub(crate) struct Shard {
     pub(crate) key_queues: KeyQueues,
     pub(crate) transactions: Transactions,
     pub(crate) holds: HoldJobs,
+    /// When the windows of the kept tables are compared with the clock.
+    pub(crate) kept_tables_due: Option<crate::time::Instant>,
     pub(crate) unacknowledged_writes: UnacknowledgedWrites,
     /// Peers that have refused to coordinate requests for now, and until when this node forwards none to them.
     pub(crate) avoided: BTreeMap<NodeId, Instant>,
@@ -188,6 +190,7 @@ impl Shard {
             key_queues: KeyQueues::default(),
             transactions: Transactions::default(),
             holds: HoldJobs::default(),
+            kept_tables_due: None,
             unacknowledged_writes: UnacknowledgedWrites::new(config.unacknowledged_writes_max),
             avoided: BTreeMap::new(),
             lease: LeaseRenewal { is_asked: false, wanted: HybridTime::ZERO, not_before: now },

@@ -178,6 +178,7 @@ impl Turn<'_> {
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
             | ClientResponse::PartGaps(_)
+            | ClientResponse::KeptTables(_)
             | ClientResponse::PastPage(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)

@@ -104,7 +104,14 @@ impl Catalog {
     }
 
     fn find(&self, name: &TableName) -> Result<Option<StoredTable>, Error> {
-        let Some(table) = self.record.table(&name.in_record()) else { return Ok(None) };
+        self.record.table(&name.in_record()).map_or(Ok(None), |table| Self::stored(table, name))
+    }
+
+    /// A table as this endpoint sees it; `None` unless it has a schema with this name.
+    fn stored(
+        table: &quoit_gateway::TableDefinition,
+        name: &TableName,
+    ) -> Result<Option<StoredTable>, Error> {
         let schema = table.schema.as_deref().filter(|schema| schema.full_name == name.name());
         let Some(schema) = schema.cloned() else { return Ok(None) };
         let (mut settings, tracking) = (Settings::of(&schema)?, table.tracking.clone());

@@ -230,8 +230,14 @@ async fn dispatch(
             admitted.serve(requester, received.take())
         }
         DataRoute::Table(table, route) => {
-            let is_audited =
-                !is_read && matches!(route, TableRoute::Definition(_) | TableRoute::Indexes(_));
+            let is_audited = !is_read
+                && matches!(
+                    route,
+                    TableRoute::Definition(_)
+                        | TableRoute::Indexes(_)
+                        | TableRoute::Rename
+                        | TableRoute::Truncate
+                );
             let request = received.take();
             let answered = serve_table(gateway, &requester, &table, route, request).await;
             if is_audited {
@@ -257,6 +263,8 @@ async fn serve_table(
 ) -> Result<Response, Problem> {
     match route {
         TableRoute::Definition(full_name) => tables::serve(requester, &full_name, request).await,
+        TableRoute::Rename => tables::names::rename(requester, table, request).await,
+        TableRoute::Truncate => tables::names::truncate(requester, table, request).await,
         TableRoute::Keys => listing::serve(requester, table, request).await,
         TableRoute::Key(key) => match *request.method() {
             Method::PUT => keys::put(requester, table, key, request).await,

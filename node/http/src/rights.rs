@@ -47,7 +47,10 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
     let DataRoute::Table(table, route) = route else { return Need::Connect };
     match route {
         _ if matches!(*method, Method::GET | Method::HEAD) => Need::Read(table),
-        TableRoute::Definition(_) | TableRoute::Indexes(_) => Need::Change(table),
+        TableRoute::Definition(_)
+        | TableRoute::Indexes(_)
+        | TableRoute::Rename
+        | TableRoute::Truncate => Need::Change(table),
         TableRoute::Key(_) | TableRoute::Add(_) | TableRoute::Items(_) | TableRoute::Object(_) => {
             Need::Write(table)
         }
@@ -59,9 +62,13 @@ fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
 
 /// The audit log's name for a change of a table.
 pub(crate) fn action(route: &DataRoute, method: &Method) -> &'static str {
-    let alters =
-        *method == Method::PATCH || matches!(route, DataRoute::Table(_, TableRoute::Indexes(_)));
-    if alters { "alter_table" } else { "create_table" }
+    match route {
+        DataRoute::Table(_, TableRoute::Rename) => "rename_table",
+        DataRoute::Table(_, TableRoute::Truncate) => "truncate_table",
+        DataRoute::Table(_, TableRoute::Indexes(_)) => "alter_table",
+        _ if *method == Method::PATCH => "alter_table",
+        _ => "create_table",
+    }
 }
 
 #[cfg(test)]

@@ -43,6 +43,10 @@ pub(crate) enum DataRoute {
 pub(crate) enum TableRoute {
     /// `/v1/tables/{table}`, with the name in the path, which may be longer: see [`stored_name`].
     Definition(String),
+    /// `/v1/tables/{table}/rename`
+    Rename,
+    /// `/v1/tables/{table}/truncate`
+    Truncate,
     /// `/v1/tables/{table}/keys`
     Keys,
     /// `/v1/tables/{table}/keys/{key}`
@@ -71,6 +75,8 @@ impl DataRoute {
             Self::Transactions => "/v1/transactions",
             Self::Table(_, route) => match route {
                 TableRoute::Definition(_) => "/v1/tables/{table}",
+                TableRoute::Rename => "/v1/tables/{table}/rename",
+                TableRoute::Truncate => "/v1/tables/{table}/truncate",
                 TableRoute::Keys => "/v1/tables/{table}/keys",
                 TableRoute::Key(_) => "/v1/tables/{table}/keys/{key}",
                 TableRoute::Add(_) => "/v1/tables/{table}/keys/{key}/add",
@@ -133,6 +139,8 @@ impl Route {
             ["v1", "tables", name] if !name.is_empty() => {
                 of_table(table(name)?, TableRoute::Definition(full_name(name)?))
             }
+            ["v1", "tables", name, "rename"] => of_table(table(name)?, TableRoute::Rename),
+            ["v1", "tables", name, "truncate"] => of_table(table(name)?, TableRoute::Truncate),
             ["v1", "tables", name, "batch"] => of_table(table(name)?, TableRoute::Batch),
             ["v1", "tables", name, "watch"] => of_table(table(name)?, TableRoute::Watch),
             ["v1", "tables", name, "keys"] => of_table(table(name)?, TableRoute::Keys),
@@ -173,7 +181,10 @@ impl Route {
                 TableRoute::Key(_) => {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::PATCH, Method::DELETE]
                 }
-                TableRoute::Add(_) | TableRoute::Batch => &[Method::POST],
+                TableRoute::Add(_)
+                | TableRoute::Batch
+                | TableRoute::Rename
+                | TableRoute::Truncate => &[Method::POST],
                 TableRoute::Indexes(IndexRoute::One(_)) | TableRoute::Object(_) => {
                     &[Method::GET, Method::HEAD, Method::PUT, Method::DELETE]
                 }

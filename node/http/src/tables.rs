@@ -1,6 +1,7 @@
 //! `/v1/tables` and `/v1/tables/{table}`: lists, shows, creates and alters tables.
 
 mod feeds;
+pub(crate) mod names;
 mod schemas;
 
 use std::collections::BTreeMap;

@@ -186,6 +186,9 @@ impl Callers {
             layout.rescalings.clear();
             layout.marks.clear();
         }
+        if !self.knows(connection, quoit_ring::RENAMING_SINCE) {
+            record.hide_kept_tables();
+        }
         if !self.knows(connection, TENANTS_SINCE)
             && let Some(extension) = &mut record.extension
         {

@@ -108,6 +108,8 @@ pub struct EventLoop {
     members: Vec<Member>,
     /// The epoch in which the stage of the running change of N began, as clients last heard of it.
     rescaling_stage: Option<quoit_ring::Epoch>,
+    /// The names of the tables in the record in force.
+    table_names: Vec<(quoit_ring::TableId, String)>,
     relocation: Relocation,
     directories: Arc<Directories>,
     disk_questions: Sender<DiskQuestion>,

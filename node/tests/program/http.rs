@@ -12,6 +12,7 @@ mod indexes;
 mod keys;
 mod objects;
 mod page;
+mod renaming;
 mod schemas;
 mod spans;
 mod tables;

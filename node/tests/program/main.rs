@@ -34,6 +34,7 @@ mod objects;
 mod point_in_time;
 mod registers;
 mod reload;
+mod renaming;
 mod replicas;
 mod schemas;
 mod security;

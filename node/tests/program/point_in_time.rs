@@ -1,8 +1,8 @@
 //! Point-in-time recovery as an operator uses it. The checks share one cluster.
 
-use quoit_client::TableChangeError;
 use quoit_client::tracking::WaitError;
-use quoit_sandbox::{Up, fails, succeeds};
+use quoit_client::{ReadError, TableChangeError};
+use quoit_sandbox::{Up, fails, succeeds, until};
 use serde_json::json;
 
 use crate::backup::held;
@@ -51,6 +51,89 @@ fn a_history_moves_to_new_nodes_and_is_restored_in_both_datacenters() {
     up.stop();
 }
 
+#[test]
+fn one_command_undoes_a_bad_deployment_while_clients_go_on() {
+    let up = cluster().vnodes(16).start();
+    run(&up, "tables create accounts --recovery 1d --feed on --ttl 1h");
+    run(&up, "tables create ledger --recovery 1d");
+    run(&up, "tables create audit --recovery 1d");
+    run(&up, "index create ledger by-user --partition /user");
+    run(&up, "put accounts ann 100");
+    run(&up, "put audit began 1");
+    let client = up.client();
+    let [accounts, ledger] = ["accounts", "ledger"].map(|it| client.table(it).expect("created"));
+    let written = ledger.replace("opening", r#"{"user":"ann"}"#).expect("written");
+    // A write can count as a quarter of a second later than its dot.
+    let before = quoit_client::WallTime(written.dot.time.wall().0 + 250);
+    let wanted = ["accounts", "ledger", "audit"].map(|table| held(&client, table));
+    until("the time has passed", || now() > before);
+
+    let transfer = client.inner().transaction().add(accounts.inner(), "ann", -30);
+    let transfer = transfer.add(accounts.inner(), "ben", 30).put(ledger.inner(), "bad", "{}");
+    client.wait(transfer.run()).expect("it commits");
+    run(&up, "tables truncate ledger --yes");
+    run(&up, "tables drop audit --yes");
+    let at = &before.utc_text();
+    up.fails(&["restore", "--at", at], 2, "add --replace");
+    up.fails(&["restore", "--at", at, "--replace"], 2, "add --yes");
+    assert_eq!(run(&up, "get accounts ben"), "30\n");
+
+    up.run(&["restore", "--at", at, "--replace", "--yes"]);
+    assert_eq!(["accounts", "ledger", "audit"].map(|table| held(&client, table)), wanted);
+    assert!(accounts.get("ben").expect("the handle follows").is_absent());
+    let tables = up.json(&["tables"]);
+    let names = tables["tables"].as_array().into_iter().flatten().map(|it| &it["table"]);
+    assert_eq!(Vec::from_iter(names), ["accounts", "audit", "ledger"]);
+    let [accounts, _, ledger] = [0, 1, 2].map(|at| &tables["tables"][at]);
+    assert_eq!(
+        (&accounts["ttl_ms"], &accounts["feed"]["phase"]),
+        (&json!(3_600_000), &json!("active"))
+    );
+    assert_eq!(accounts["recovery"]["period_ms"], 86_400_000);
+    assert_eq!(ledger["indexes"][0]["phase"], "active");
+
+    // The restore can be undone too.
+    let replaced =
+        tables["dropped"].as_array().into_iter().flatten().find(|it| it["table"] == "accounts");
+    let ended = replaced.expect("it is kept")["dropped_ms"].as_u64().expect("a time");
+    let at = quoit_client::WallTime(ended - 1).utc_text();
+    up.run(&["restore", "--table", "accounts", "--at", &at, "--replace", "--yes"]);
+    assert_eq!(run(&up, "get accounts ben"), "30\n");
+    up.stop();
+}
+
+#[test]
+fn a_dropped_table_can_be_restored_until_it_is_purged() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create shop-orders --recovery 1h");
+    run(&up, "put shop-orders 1 paid");
+    let client = up.client();
+    let orders = client.table("shop-orders").expect("it was created");
+    // The source of a running restore is dropped.
+    client.wait(client.inner().restore_table(orders.inner(), None, "copy")).expect("it begins");
+    run(&up, "tables drop shop-orders --yes");
+    client.wait(client.inner().wait_for_restore("copy")).expect("the source is kept");
+    assert_eq!(run(&up, "get copy 1"), "paid\n");
+    assert!(matches!(orders.get("1"), Err(ReadError::UnknownTable { .. })));
+    assert!(run(&up, "tables").contains("DROPPED TABLE"));
+
+    let other = up.issue_client("games", &["--role", "admin", "--table", "games-*"]);
+    let listed = succeeds(up.quoit().arg("--client").arg(&other).args(["tables", "--json"]));
+    assert!(!listed.contains("dropped"), "{listed}");
+
+    run(&up, "restore --table shop-orders --at now");
+    assert_eq!(run(&up, "get shop-orders 1"), "paid\n");
+    run(&up, "tables drop shop-orders --purge --yes");
+    assert_eq!(up.json(&["tables"])["dropped"], json!(null));
+    up.fails(&["restore", "--table", "shop-orders", "--at", "now"], 2, "no table");
+    up.stop();
+}
+
+fn now() -> quoit_client::WallTime {
+    let since_1970 = std::time::UNIX_EPOCH.elapsed().expect("the clock is set");
+    quoit_client::WallTime(since_1970.as_millis().try_into().expect("the time fits"))
+}
+
 fn run(up: &Up, line: &str) -> String {
     up.run(&Vec::from_iter(line.split(' ')))
 }
@@ -66,8 +149,8 @@ fn undo_a_mistake(up: &Up) -> String {
     let orders = client.table("orders").expect("it was created");
     let before =
         orders.replace("deleted", "x".repeat(100_000)).expect("written").dot.time.wall().utc_text();
-    let mut wanted = held(&client, "orders");
-    wanted.values_mut().flatten().for_each(|(_, expires)| *expires = None);
+    let wanted = held(&client, "orders");
+    assert!(wanted.values().flatten().any(|(_, expires)| expires.is_some()));
 
     run(up, "tables alter orders --feed on");
     run(up, r#"put orders changed {"user":"nobody"}"#);

@@ -131,10 +131,9 @@ impl Running {
     }
 
     fn goes_on(&self, kind: &Kind, table: Option<&Table>) -> bool {
-        self.definition
-            .as_ref()
-            .zip(table)
-            .is_none_or(|(before, after)| (kind.outlasts)(before, after))
+        self.definition.as_ref().zip(table).is_none_or(|(before, after)| {
+            before.name == after.name && (kind.outlasts)(before, after)
+        })
     }
 }
 

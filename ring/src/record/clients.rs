@@ -16,7 +16,7 @@ impl ClusterRecord {
     /// clients of all releases use local levels there without naming it.
     pub fn for_clients(&self) -> Self {
         let mut shown = Self { layout: None, extension: None, ..self.clone() };
-        shown.tables.retain(|table| !table.is_hidden());
+        shown.tables.retain(|table| !table.is_hidden() && !table.is_kept());
         shown.show_least_replicas(self.rescaling());
         if self.layout.is_none() || !self.is_separate() {
             return shown;

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
 use crate::tracking::{History, Restore, Tracking};
-use crate::{Bucket, Placement, Quota};
+use crate::{Bucket, Placement, Quota, WallTime};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -63,6 +63,10 @@ pub(super) struct EncodedTable {
     history: Option<History>,
     #[serde(default)]
     restore: Option<Restore>,
+    #[serde(default)]
+    predecessor: Option<TableId>,
+    #[serde(default)]
+    dropped: Option<WallTime>,
 }
 
 impl From<EncodedTable> for Table {
@@ -88,6 +92,8 @@ impl From<EncodedTable> for Table {
             quota,
             history,
             restore,
+            predecessor,
+            dropped,
         } = table;
         if is_register {
             options.policy = ConflictPolicy::Register;
@@ -114,6 +120,8 @@ impl From<EncodedTable> for Table {
             has_volumes,
             quota,
             restore: restore.map(Arc::new),
+            predecessor,
+            dropped,
         }
     }
 }
@@ -138,6 +146,8 @@ impl Serialize for Table {
             has_volumes,
             quota,
             restore,
+            predecessor,
+            dropped,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
@@ -145,6 +155,7 @@ impl Serialize for Table {
             || *is_rescaled
             || tracking.is_some()
             || owner.is_some()
+            || predecessor.is_some()
             || quota.is_set();
         if !is_altered && !is_register && !has_datacenters && !has_later_parts {
             let mut fields = serializer.serialize_struct("Table", 3)?;
@@ -173,6 +184,8 @@ impl Serialize for Table {
             quota.is_set(),
             self.history().is_some(),
             restore.is_some(),
+            predecessor.is_some(),
+            dropped.is_some(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
         let mut fields = serializer.serialize_map(Some(4 + further))?;
@@ -227,6 +240,12 @@ impl Serialize for Table {
         }
         if let Some(restore) = restore {
             fields.serialize_entry("restore", &**restore)?;
+        }
+        if let Some(predecessor) = predecessor {
+            fields.serialize_entry("predecessor", predecessor)?;
+        }
+        if let Some(dropped) = dropped {
+            fields.serialize_entry("dropped", dropped)?;
         }
         fields.end()
     }

@@ -192,6 +192,12 @@ impl TableSchema {
         }
     }
 
+    /// This schema for a table that has no items yet, so that no expiry of an item can be wrong.
+    #[must_use]
+    pub fn without_items(&self) -> Self {
+        Self { expiry_version: 0, is_expiry_pending: false, ..self.clone() }
+    }
+
     /// An upper bound of the bytes that the schema takes in the cluster record.
     pub fn size_bytes(&self) -> usize {
         let texts = self.full_name.len()

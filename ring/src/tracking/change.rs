@@ -160,7 +160,7 @@ pub enum TrackingError {
     Period,
     #[error("the restore of the table is not done: turn point-in-time recovery on afterwards")]
     Restoring,
-    #[error("the table to restore was dropped, and its history with it: use a backup")]
+    #[error("the table to restore is gone, and its history with it: use a backup")]
     NoSource,
     #[error(
         "point-in-time recovery of the table {0} is off, so its past is not kept: use a backup, and turn it on with `quoit tables alter {0} --recovery 7d`"

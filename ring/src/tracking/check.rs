@@ -13,7 +13,7 @@ impl ClusterRecord {
         if self.extension.is_none() {
             return Ok(());
         }
-        let mut ids: BTreeSet<_> = self.visible_tables().map(|table| table.id).collect();
+        let mut ids: BTreeSet<_> = self.owning_tables().map(|table| table.id).collect();
         for table in &self.tables {
             if table.decisions.is_some_and(|id| id >= self.table_id_next || !ids.insert(id)) {
                 return wrong("a table of decisions has an id that is not its own");

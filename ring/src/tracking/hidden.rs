@@ -81,8 +81,13 @@ impl ClusterRecord {
         self.tables.retain(|table| !hidden.contains(&table.id));
     }
 
-    /// The tables that users have created, ascending by id.
+    /// The tables that users have created and not dropped, ascending by id.
     pub fn visible_tables(&self) -> impl Iterator<Item = &Table> {
+        self.owning_tables().filter(|table| !table.is_kept())
+    }
+
+    /// The tables that are not hidden: the visible ones and the kept ones, ascending by id.
+    pub fn owning_tables(&self) -> impl Iterator<Item = &Table> {
         self.tables.iter().filter(|table| !table.is_hidden())
     }
 
@@ -104,7 +109,7 @@ impl ClusterRecord {
     }
 
     fn wanted_hidden_tables(&self) -> Vec<Table> {
-        let owners = self.visible_tables();
+        let owners = self.owning_tables();
         let mut hidden: Vec<Table> =
             owners.flat_map(|it| it.hidden_tables().map(|id| it.hidden_table(id))).collect();
         hidden.extend(self.tables.iter().filter(|table| self.is_retired(table)).cloned());

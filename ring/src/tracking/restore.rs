@@ -52,13 +52,13 @@ impl Restore {
         self.state != RestoreState::Done
     }
 
-    /// The source, unless it was dropped or has lost the history that this restore reads.
+    /// The source, unless it is not among these tables or has lost the history that this restore reads.
     ///
     /// # Errors
     /// The reason why the restore cannot be completed.
-    pub fn source_in<'a>(&self, record: &'a ClusterRecord) -> Result<&'a Table, String> {
+    pub fn source_in<'a>(&self, tables: &'a [Table]) -> Result<&'a Table, String> {
         let name = &self.source_name;
-        let source = record.table_by_id(self.source);
+        let source = tables.iter().find(|table| table.id == self.source);
         let source = source.ok_or_else(|| format!("the table {name} was dropped meanwhile"))?;
         if source.history().is_none_or(|history| history.id != self.history) {
             return Err(format!(
@@ -103,7 +103,7 @@ impl ClusterRecord {
         let found = self.tables.iter().position(|it| it.id == source && !it.is_hidden());
         let found = found.ok_or(TrackingError::NoSource)?;
         let (from, into) = (&self.tables[found], &self.tables[place]);
-        let source_name = from.schema.as_ref().map_or(&from.name, |it| &it.full_name).clone();
+        let source_name = from.full_name().to_owned();
         let history =
             from.history().ok_or_else(|| TrackingError::NoHistory(source_name.clone()))?;
         let window = history.window(now);
@@ -132,7 +132,7 @@ impl ClusterRecord {
         let running = self.tables[place].running_restore();
         let Some(restore) = running.filter(|_| self.tables[place].id == table) else { return };
         let failure = failure.map(|text| text.chars().take(REASON_CHARS_MAX).collect());
-        let failure = restore.source_in(self).err().or(failure);
+        let failure = restore.source_in(&self.tables).err().or(failure);
         let state = failure.map_or(RestoreState::Done, RestoreState::Failed);
         self.tables[place].restore = Some(Arc::new(Restore { state, ..restore.clone() }));
     }

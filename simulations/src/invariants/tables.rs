@@ -1,10 +1,10 @@
 //! Invariant 22: a table disappears only by a drop that was requested while this table existed. A
 //! drop that is decided late never removes a later table of the same name. Table ids are never used
-//! again, and an alteration changes only what may be altered. N changes only by a rescaling.
+//! again, and an alteration changes only what may be altered. N changes only by a rescaling, and a name only by a renaming.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, Epoch, Table, TableAlteration, TableId, TableOptions};
+use quoit_ring::{ClusterRecord, Epoch, Renaming, Table, TableAlteration, TableId, TableOptions};
 
 use super::Verdict;
 
@@ -20,19 +20,19 @@ pub(crate) struct Tables {
     dropped: BTreeSet<TableId>,
     /// Tables that some client has asked to drop.
     requested: BTreeSet<TableId>,
+    /// The names that some client has asked to give to tables.
+    names: BTreeSet<(TableId, String)>,
 }
 
 impl Tables {
-    /// Records a request to drop a table. Returns the id of the table that the node knows by this
-    /// name.
-    pub(crate) fn on_drop(
-        &mut self,
-        record: Option<&ClusterRecord>,
-        name: &str,
-    ) -> Option<TableId> {
-        let found = record.and_then(|record| record.table(name)).map(|table| table.id);
-        self.requested.extend(found);
-        found
+    /// Records a request to drop a table.
+    pub(crate) fn on_drop(&mut self, table: TableId) {
+        self.requested.insert(table);
+    }
+
+    /// Records a request to rename a table.
+    pub(crate) fn on_renaming(&mut self, renaming: &Renaming) {
+        self.names.insert((renaming.table, renaming.stored_name()));
     }
 
     /// Checks a record that a node adopts. Records that are not newer than the last one are
@@ -59,7 +59,8 @@ impl Tables {
                 let TableOptions { replication, .. } =
                     if now.is_rescaled { now } else { &before }.options;
                 let allowed = TableOptions { replication, ..before.options.clone() };
-                let is_kept = now.name == *name && TableAlteration::reaches(&allowed, &now.options);
+                let is_named = now.name == *name || self.names.contains(&(id, now.name.clone()));
+                let is_kept = is_named && TableAlteration::reaches(&allowed, &now.options);
                 self.verdict.expect(is_kept, || format!("{before:?} has become {now:?}"));
                 continue;
             }

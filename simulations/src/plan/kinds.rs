@@ -75,11 +75,13 @@ pub enum Kind {
     Outages,
     /// A bank is restored to moments of its transfers, while its coordinators and publishers are interrupted.
     Histories,
+    /// Tables are replaced, restored in place, truncated and renamed under load, while their coordinators are interrupted.
+    Names,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Conditions,
         Self::Expiry,
         Self::Tables,
@@ -99,6 +101,7 @@ impl Kind {
         Self::Volumes,
         Self::Outages,
         Self::Histories,
+        Self::Names,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -158,11 +161,12 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
             schedule.grow_to(5, &mut random);
             schedule.end_with_outage();
         }
-        Kind::Histories => {
+        Kind::Histories | Kind::Names => {
             registers::plan_run(&mut schedule);
             schedule.operations.clear();
             let extras = &mut schedule.extras;
-            extras.bank = Some((schedule.tables[0].replication, Vec::new()));
+            let program = if kind == Kind::Names { &mut extras.stock } else { &mut extras.bank };
+            *program = Some((schedule.tables[0].replication, Vec::new()));
             (extras.has_jobs, extras.pauses_jobs) = (true, true);
         }
         Kind::Objects => objects::plan_run(&mut schedule),

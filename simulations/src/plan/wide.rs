@@ -149,6 +149,10 @@ pub(super) fn draw(seed: u64) -> Schedule {
         run.schedule.extras.bank =
             Some(draw_replicas(&run.schedule, &mut run.random("table of the bank")));
     }
+    if run.has(Feature::Names) {
+        run.schedule.extras.stock =
+            Some(draw_replicas(&run.schedule, &mut run.random("tables of the stock")));
+    }
     draw_jobs(&mut run);
     run.schedule.put_in_order();
     run.schedule
@@ -167,6 +171,7 @@ fn draw_jobs(run: &mut Run) {
         || extras.objects.is_some()
         || extras.volumes.is_some()
         || extras.bank.is_some()
+        || extras.stock.is_some()
         || extras.tenant_rate.is_some();
     extras.pauses_jobs = extras.has_jobs && has_faults;
     extras.has_limits = extras.items.is_some() && random.below(3) == 0;

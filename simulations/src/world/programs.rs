@@ -6,13 +6,15 @@
 //! | `sessions` | items of awkward sizes, whose expiry is turned off | 66; and 67: what is within the limits is stored and indexed |
 //! | `documents` | JSON values, in transactions of 100 keys | 67 |
 //! | `bank` | transfers, with point-in-time recovery | 69: a restore to a point in time is a consistent cut |
+//! | `names` | tables that are replaced, restored in place, truncated and renamed | 70: clients follow names |
 
 mod bank;
 mod documents;
 mod lifecycle;
+pub(super) mod names;
 mod sessions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -38,6 +40,8 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 pub(super) struct Programs {
     /// The numbers of their tables, by name.
     pub(super) tables: BTreeMap<String, u32>,
+    /// The numbers of all tables that they have ever had.
+    pub(super) numbers: BTreeSet<u32>,
     /// Number of programs that have not ended their load.
     working: usize,
     /// Whether the cluster has recovered from all faults.
@@ -57,7 +61,7 @@ struct Program {
 
 impl Programs {
     pub(super) fn has(&self, table: u32) -> bool {
-        self.tables.values().any(|it| *it == table)
+        self.numbers.contains(&table)
     }
 }
 
@@ -83,7 +87,11 @@ impl World {
         let of_bank = extras.bank.iter().map(|(replication, numbers)| {
             self.placed(bank::table(register(*replication), self.schedule.seed), numbers)
         });
-        of_objects.chain(of_items).chain(of_bank).collect()
+        let of_stock = extras
+            .stock
+            .iter()
+            .map(|(replication, numbers)| define(names::table, *replication, numbers));
+        of_objects.chain(of_items).chain(of_bank).chain(of_stock).collect()
     }
 
     /// Creates these tables before the load. Returns whether that has succeeded.
@@ -128,6 +136,7 @@ impl World {
                 let outcome = match &*name {
                     LOGS => lifecycle::run(&program).await,
                     bank::TABLE => bank::run(&program).await,
+                    names::TABLE => names::run(&program).await,
                     sessions::TABLE => sessions::run(&program).await,
                     _ => documents::run(&program).await,
                 };

@@ -16,6 +16,7 @@ use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
 use super::World;
+use super::programs::names;
 use super::requests::{CHANGES_FROM, PATIENCE_US, RECORDS_FROM};
 use super::{objects, recovery, tenant, volumes};
 use crate::features::Feature;
@@ -254,10 +255,13 @@ impl World {
         self.volumes.table =
             self.note_further_table(cluster, volumes::TABLE).or(self.volumes.table);
         self.tenant.table = self.note_further_table(cluster, tenant::TABLE).or(self.tenant.table);
-        let restored = self.newest_record().tables.iter().filter(|it| it.restore.is_some());
-        let restored = Vec::from_iter(restored.map(|it| it.name.clone()));
-        for name in self.program_tables().into_iter().map(|it| it.name).chain(restored) {
+        let of_programs = self.newest_record().visible_tables();
+        let of_programs =
+            of_programs.filter(|it| it.restore.is_some() || it.name.starts_with(names::TABLE));
+        let of_programs = Vec::from_iter(of_programs.map(|it| it.name.clone()));
+        for name in self.program_tables().into_iter().map(|it| it.name).chain(of_programs) {
             let number = self.note_further_table(cluster, &name);
+            self.programs.numbers.extend(number);
             self.programs.tables.extend(number.map(|number| (name, number)));
         }
         for (at, name) in objects::NAMES.into_iter().enumerate() {
@@ -358,16 +362,28 @@ impl World {
         }
     }
 
-    /// Records a request to drop a table. It concerns the table that the node knows by this name.
+    /// Records a request to drop, replace or rename a table. A name means the table that the node knows by it.
     pub(super) fn note_change(
         &mut self,
         cluster: &SimulatedCluster,
         node: usize,
         change: &TableChange,
     ) {
-        let TableChange::Drop { name } = change else { return };
         let Some(process) = &cluster.machines[node].process else { return };
-        if let Some(id) = self.checks.tables.on_drop(process.first().core.decided_record(), name) {
+        let record = process.first().core.decided_record();
+        let doomed = match change {
+            TableChange::Drop { name } | TableChange::Truncate { name, .. } => {
+                Vec::from_iter(record.and_then(|it| it.table(name)).map(|table| table.id))
+            }
+            TableChange::Purge { table, .. } => vec![*table],
+            TableChange::Rename { renamings, .. } => {
+                renamings.iter().for_each(|it| self.checks.tables.on_renaming(it));
+                renamings.iter().filter_map(|it| it.replaces).collect()
+            }
+            _ => Vec::new(),
+        };
+        for id in doomed {
+            self.checks.tables.on_drop(id);
             self.tables.dropped.insert(id);
         }
     }

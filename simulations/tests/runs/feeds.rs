@@ -35,3 +35,10 @@ fn a_bank_is_restored_to_moments_of_its_transfers() {
     let reports = play_seeds([0, 3], Profile::Only(Kind::Histories));
     assert_eq!(checks(&reports)[&69], 12);
 }
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn clients_follow_tables_that_are_replaced_under_faults() {
+    let reports = play_seeds(0..4, Profile::Only(Kind::Names));
+    assert!(checks(&reports)[&70] > 100);
+}

@@ -17,7 +17,7 @@ fn possible_jobs(extras: &Extras) -> impl Iterator<Item = &'static str> {
         ("rebuild", has_code),
         ("sizes", extras.tenant_rate.is_some()),
         ("expiry", extras.items.is_some()),
-        ("restore", extras.bank.is_some()),
+        ("restore", extras.bank.is_some() || extras.stock.is_some()),
     ];
     jobs.into_iter().filter(|(_, is_possible)| *is_possible).map(|(job, _)| job)
 }

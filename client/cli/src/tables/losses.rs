@@ -8,6 +8,28 @@ use crate::duration::compact;
 
 /// What is lost with a table. `table` is `None` if this client's record lacks the table, which the nodes may have nonetheless.
 pub(super) fn of_drop(name: &str, table: Option<&Table>) -> String {
+    match table.filter(|table| table.outlasts_drop()).and_then(Table::history) {
+        Some(history) => format!(
+            "all data of the table {name} will be lost, unless it is restored within {}",
+            compact(history.period_ms)
+        ),
+        None => of_contents(name, table),
+    }
+}
+
+/// What is lost if another table takes the place of this one.
+pub(crate) fn of_replacement(table: &Table) -> String {
+    let feed =
+        if table.feed().is_some() { "; its feed will end, also for unread events" } else { "" };
+    format!("{}{feed}", of_drop(table.full_name(), Some(table)))
+}
+
+/// What is lost with `--purge`.
+pub(super) fn of_purge(name: &str, table: Option<&Table>) -> String {
+    format!("{}, also what point-in-time recovery keeps under this name", of_contents(name, table))
+}
+
+fn of_contents(name: &str, table: Option<&Table>) -> String {
     let contents = match table.map(Table::kind) {
         Some(TableKind::Bucket) => "all objects of the bucket",
         Some(TableKind::Volumes) => "all volumes, snapshots and clones in the table",

@@ -154,6 +154,10 @@ fn all_requests_have_the_listed_facts() {
         (crate::RunScrub {}.into(), "8 Operate Never - Status run_scrub"),
         (crate::snapshot::AskPartGaps { name: name() }.into(), "8 Observe Never - Status -"),
         (crate::AskNewerRecord { have: Default::default() }.into(), "8 Connect Hedged - - -"),
+        (
+            crate::kept::AskKeptTables { since: Default::default() }.into(),
+            "9 Connect Hedged - Status -",
+        ),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
         (

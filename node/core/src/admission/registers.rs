@@ -12,7 +12,7 @@ use quoit_storage::version::ChangeName;
 use super::items::{check_task, edit_task};
 use super::replicas::present_routing;
 use super::tasks::admit_task;
-use super::values::{adopt_context_time, content_of, open_context};
+use super::values::{adopt_context_time, content_of, open_context, open_former_context};
 use super::{RoutedWrite, adopt_client_time, invalid, ordered, rebuild_head, route_write};
 use crate::cluster::Cluster;
 use crate::coordinator::register::{
@@ -287,7 +287,11 @@ pub(super) fn condition_of(
         KeyCondition::Context(context) if context == RESTORING_CONTEXT => Condition::Restoring,
         KeyCondition::Context(context) => {
             let (context, epoch) = unbind_context(&context);
-            let context = open_context(key, &context, turn.cluster)?;
+            // No key of this table has a version of the replaced one, so such a condition is false.
+            let context = match open_former_context(key, &context, turn.cluster) {
+                Some(former) => former,
+                None => open_context(key, &context, turn.cluster)?,
+            };
             adopt_context_time(&context, turn)?;
             let unchanged = match context.greatest_dot() {
                 None if !context.is_empty() => Condition::Unwritten { floor: context.base() },

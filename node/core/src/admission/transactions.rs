@@ -75,7 +75,7 @@ pub(crate) fn admit_call(
 }
 
 fn check_step(step: &Step, record: &ClusterRecord, turn: &Turn<'_>) -> Result<(), Failure> {
-    let table = record.table_by_id(step.table).filter(|table| !table.is_hidden());
+    let table = record.table_by_id(step.table).filter(|it| !it.is_hidden() && !it.is_kept());
     let table = table.ok_or_else(|| unknown_table(record, step.table))?;
     if table.options.policy != ConflictPolicy::Register {
         let (name, policy) = (&table.name, table.options.policy);

@@ -12,15 +12,29 @@ use crate::messages::context;
 use crate::messages::operation::not_done;
 use crate::turn::Turn;
 
-/// The versions that the context of a client's request covers.
+/// The versions that the context of a client's request covers. A context from the table that this one has replaced covers none.
 pub(super) fn open_context(
     key: &StoredKey,
     context: &Bytes,
     cluster: &Cluster,
 ) -> Result<VersionVector, Failure> {
     let record = cluster.record()?;
-    context::open(record.cluster, record.ring_key, key, context)
-        .map_err(|error| invalid(error.to_string()))
+    context::open(record.cluster, record.ring_key, key, context).or_else(|error| {
+        let former = open_former_context(key, context, cluster);
+        former.map(|_| VersionVector::default()).ok_or_else(|| invalid(error.to_string()))
+    })
+}
+
+/// The versions that a context covers in the table that the key's table has replaced; `None` if it is not from there.
+pub(super) fn open_former_context(
+    key: &StoredKey,
+    context: &Bytes,
+    cluster: &Cluster,
+) -> Option<VersionVector> {
+    let record = cluster.consensus.current()?;
+    let former = record.table_by_id(key.table())?.predecessor?;
+    let key = StoredKey::new(key.token(), former, &key.partition(), &key.sort()).ok()?;
+    context::open(record.cluster, record.ring_key, &key, context).ok()
 }
 
 /// Checks a value to be written; `None` deletes the key. Returns the bytes as well if the value is out-of-line.

@@ -25,6 +25,7 @@ mod change_result;
 mod changes;
 mod members;
 pub(crate) mod messages;
+mod names;
 mod own_steps;
 mod proposer;
 mod recovered;

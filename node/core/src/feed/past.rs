@@ -10,6 +10,7 @@ use crate::messages::history::HistoryBatch;
 use crate::messages::lane::LaneState;
 use crate::messages::operation::{Job, OperationId, Origin, not_done};
 use crate::messages::tasks::TaskDone;
+use crate::messages::transactions::Finding;
 use crate::turn::Turn;
 use crate::turn::own_requests::{OwnAnswer, OwnRequest};
 
@@ -64,7 +65,14 @@ impl Source {
             (Self::Key(..), None) if done.is_done => PastPage::default(),
             (Self::Key(key, token), bytes) => {
                 let checksum = bytes.as_ref().map_or(0, |bytes| value_checksum(token, bytes));
-                PastPage { values: vec![PastValue { key, bytes, checksum }], ..PastPage::default() }
+                let expires = match done.finding.as_deref() {
+                    Some(Finding::Expiry(expires)) => Some(*expires),
+                    _ => None,
+                };
+                PastPage {
+                    values: vec![PastValue { key, bytes, checksum, expires }],
+                    ..PastPage::default()
+                }
             }
             // The batch of the state may be trimmed from its outboxes, and not stored yet.
             (Self::Lane(history, at), value) => {

@@ -79,7 +79,7 @@ impl Relabelling {
         now: Instant,
     ) -> bool {
         // Hidden tables change their placement together with their owner. A new one has no keys with other labels.
-        let leading = record.visible_tables().chain(record.retired_tables());
+        let leading = record.owning_tables().chain(record.retired_tables());
         let mut rescaled = leading.filter(|table| table.is_rescaled).peekable();
         let has_labels = rescaled.peek().is_some();
         let has_changed = rescaled.any(|it| self.labels.get(&it.id) != Some(&it.placement()));

@@ -53,7 +53,9 @@ impl HistoryBatch {
             let (bytes, checksum) =
                 it.event.old.clone().map(|old| (old.value, old.checksum)).unzip();
             let key = it.event.key.clone();
-            Some((PastValue { key, bytes, checksum: checksum.unwrap_or_default() }, it.lifetime?))
+            let expires = it.event.old.as_ref().and_then(|old| old.expires);
+            let checksum = checksum.unwrap_or_default();
+            Some((PastValue { key, bytes, checksum, expires }, it.lifetime?))
         });
         Self { earlier: head.stored, earlier_until: head.stored_until, values: values.collect() }
     }

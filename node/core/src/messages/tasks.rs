@@ -93,7 +93,7 @@ pub struct TaskDone {
     pub events: Vec<LaneEvent>,
     /// Whether the outbox has further events.
     pub has_more: bool,
-    /// For [`KeyTask::Transaction`]: what the round has found.
+    /// For [`KeyTask::Transaction`] and [`KeyTask::ReadAt`]: what the round has found.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Box<Finding>>,
 }

@@ -64,7 +64,10 @@ pub struct WireTry {
     pub coordinator: NodeId,
 }
 
-/// What the answer to a [`TransactionTask`] says beside a value.
+/// The oldest peer protocol that has [`Finding::Expiry`].
+pub(crate) const EXPIRY_SINCE: u16 = 9;
+
+/// What the answer to a task says beside a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
     /// The result of a prepare, and the dot of its intent if the step is possible. Last, since peer protocol 8: if the
@@ -79,6 +82,8 @@ pub enum Finding {
         /// Whether the round has made earlier attempts, one of which may have committed.
         is_retried: bool,
     },
+    /// For a read of the past: when the value expires. Since [`EXPIRY_SINCE`].
+    Expiry(HybridTime),
 }
 
 impl TransactionTask {

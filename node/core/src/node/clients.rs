@@ -107,6 +107,9 @@ impl NodeCore {
             ClientRequest::ChangeTables(change) => {
                 self.on_change_tables(client, rights, change, now, effects)
             }
+            ClientRequest::AskKeptTables(asked) => {
+                self.on_ask_kept_tables(origin, rights, &asked, now, effects)
+            }
             ClientRequest::AskMembers(_) => {
                 self.ask_all_shards(client, Question::Members, now, effects)
             }
@@ -298,7 +301,9 @@ impl NodeCore {
     /// The failure for a request that names a table which clients cannot use.
     fn table_refusal(&self, table: TableId, request: &ClientRequest) -> Option<Failure> {
         let definition = self.cluster.table(table)?;
-        if definition.is_hidden() {
+        if matches!(request, ClientRequest::ReadPast(_)) && definition.is_kept() {
+            None
+        } else if definition.is_hidden() || definition.is_kept() {
             self.hidden_table_refusal(table)
         } else {
             admission::restore_refusal(definition, request)
@@ -307,7 +312,8 @@ impl NodeCore {
 
     /// The failure for a client that names a table that only nodes use. To clients, such a table does not exist.
     pub(super) fn hidden_table_refusal(&self, table: TableId) -> Option<Failure> {
-        admission::is_only_for_nodes(table, &self.cluster).then(|| {
+        let owner = self.record()?.table_or_owner(table)?;
+        (owner.is_hidden() || owner.is_kept()).then(|| {
             not_done(
                 FailureCode::UnknownTable,
                 format!("there is no table with the id {}", table.0),

@@ -33,7 +33,7 @@ macro_rules! duties {
 duties! {
     Operations, KeyQueues, UnacknowledgedWrites, Relays,
     Publishers, Watches, DueKeys, SyncedTables, StateTasks, Intents, Transactions,
-    Record, Holds, Continuity,
+    Record, Holds, KeptTables, Continuity,
     AntiEntropy, Membership, Sweeps, Scrub, Cleanup, Handoff, Transfers, Settling,
     Pings
 }
@@ -80,6 +80,7 @@ impl NodeCore {
             Duty::Transactions => shard.transactions.next_deadline(),
             Duty::Record => self.cluster.consensus.next_deadline(),
             Duty::Holds => shard.holds.look_at,
+            Duty::KeptTables => shard.kept_tables_due,
             Duty::Continuity => self.cluster.continuity.next_deadline(),
             Duty::AntiEntropy => shard
                 .anti_entropy
@@ -103,6 +104,7 @@ impl NodeCore {
         let only_when_due = matches!(
             duty,
             Duty::Holds
+                | Duty::KeptTables
                 | Duty::Scrub
                 | Duty::Cleanup
                 | Duty::Handoff
@@ -143,6 +145,7 @@ impl NodeCore {
                 self.on_record_events(now, effects);
             }
             Duty::Holds => self.advance_holds(now, effects),
+            Duty::KeptTables => self.end_kept_tables(now, effects),
             Duty::Continuity => self.advance_continuity(now, effects),
             Duty::AntiEntropy => {
                 pacing.on_deadline(turn);
@@ -205,6 +208,7 @@ impl NodeCore {
             | Duty::StateTasks
             | Duty::Transactions
             | Duty::Record
+            | Duty::KeptTables
             | Duty::Continuity
             | Duty::Scrub
             | Duty::Cleanup

@@ -4,7 +4,7 @@ use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ChangeTables, Failure, FailureCode, RecordAnswer, TableChange};
 use quoit_ring::access::TENANTS_SINCE;
 use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
-use quoit_ring::{ConflictPolicy, Epoch, WallTime};
+use quoit_ring::{ConflictPolicy, Epoch, RENAMING_SINCE, WallTime};
 
 use super::{NodeCore, turn};
 use crate::admission;
@@ -63,7 +63,7 @@ impl NodeCore {
                 self.record().filter(|it| *source < it.table_id_next).ok_or_else(unknown)?;
             // The driver has checked only the right to create the new table.
             if let Some(reason) =
-                record.table_by_id(*source).and_then(|it| rights.refuse(Need::Read(&it.name)))
+                record.table_by_id(*source).and_then(|it| rights.refuse(Need::Read(it.role_name())))
             {
                 return Err(not_done(FailureCode::Forbidden, reason));
             }
@@ -122,6 +122,21 @@ impl NodeCore {
             }
             TableChange::CreateForVolumes { .. } => self.extension_refusal("volumes", "volume"),
             TableChange::ChangeQuota { .. } => self.extension_refusal("quotas", "quota"),
+            TableChange::Rename { .. } | TableChange::Truncate { .. } => self.feature_refusal(
+                RENAMING_SINCE,
+                "tables that were renamed or replaced",
+                "renamed or replaced table",
+            ),
+            TableChange::Drop { name } | TableChange::DropExactly { name, .. } => {
+                self.record()?.table(name).filter(|table| table.outlasts_drop())?;
+                let mut refusal = self.feature_refusal(
+                    RENAMING_SINCE,
+                    "dropped tables that can be restored",
+                    "dropped table that can be restored",
+                )?;
+                refusal.message += "; to give up its history instead, drop it with --purge";
+                Some(refusal)
+            }
             _ => None,
         }
     }
@@ -147,6 +162,7 @@ impl NodeCore {
             self.on_configurations(now, effects);
             self.follow_dropped_tables(now.instant);
             self.wake_holds(now);
+            self.wake_kept_tables(now);
             self.shard
                 .transactions
                 .on_new_record(&mut self.shard.dots, &mut turn!(self, now, effects));
@@ -170,7 +186,7 @@ impl NodeCore {
                     unknown: may_be_done,
                     ..not_done(
                         FailureCode::UnknownTable,
-                        "the table was dropped meanwhile; another table has its name now, and was not \
+                        "the table was dropped or renamed meanwhile; another table has its name now, and was not \
                          changed",
                     )
                 },

@@ -162,6 +162,7 @@ impl Counters {
             | ClientResponse::Status(_)
             | ClientResponse::Snapshots(_)
             | ClientResponse::PartGaps(_)
+            | ClientResponse::KeptTables(_)
             | ClientResponse::Origins(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)

@@ -80,7 +80,10 @@ impl Operation for Restoration {
         let Self { source, target, at, overrides } = self;
         context.check(Need::Read(&source.in_record()))?;
         let mut catalog = Catalog::for_changing(context, &target).await?;
-        let source = catalog.backed_up_table(&source)?;
+        // As in AWS, a deleted table can be restored.
+        let not_found = || Error::new(Kind::TableNotFound, format!("Table not found: {source}"));
+        let definition = catalog.client.table_at(source.name(), at).await?.ok_or_else(not_found)?;
+        let source = Catalog::stored(&definition, &source)?.ok_or_else(not_found)?;
         check_time(&source, at, context.now())?;
         let (settings, indexes) = overrides.apply(&source, context.now().0)?;
         settings.protections.check(context.shared.settings)?;
@@ -88,9 +91,7 @@ impl Operation for Restoration {
         schema.settings = settings.encode();
         // The nodes accept a repeated creation if the table has the id of its call.
         schema.created_by = context.attempt.map_or((0, 0), |attempt| attempt.call);
-        let definition =
-            catalog.record.table_by_id(source.id).expect("it was found in this record");
-        let mut table = NewTable::restored(target.name(), definition, at);
+        let mut table = NewTable::restored(target.name(), &definition, at);
         table.kind = NewKind::Items {
             schema: Box::new(schema),
             replication: Some(definition.replicas_max()),

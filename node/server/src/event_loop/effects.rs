@@ -75,7 +75,14 @@ impl EventLoop {
         // Clients must not go on with the former N: they choose nodes and the levels of conditional puts by it.
         let stage = record.rescaling().map(|rescaling| rescaling.since);
         let has_new_stage = std::mem::replace(&mut self.rescaling_stage, stage) != stage;
-        if self.members != record.members || has_new_stage {
+        // Nor with a former name: no node refuses the id of a renamed table.
+        let names = record.visible_tables().map(|table| (table.id, table.name.clone())).collect();
+        let has_moved = |(id, name): &(_, String)| {
+            let is_renamed = record.table_by_id(*id).is_some_and(|table| table.name != *name);
+            is_renamed || record.table_by_id(*id).is_none() && record.table(name).is_some()
+        };
+        let has_new_names = std::mem::replace(&mut self.table_names, names).iter().any(has_moved);
+        if self.members != record.members || has_new_stage || has_new_names {
             let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
             if (record.layout.is_some() || !is_first) && self.shard.is_first() {

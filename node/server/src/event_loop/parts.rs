@@ -215,6 +215,7 @@ impl EventLoop {
             announced_incarnation: None,
             members: Vec::new(),
             rescaling_stage: None,
+            table_names: Vec::new(),
             relocation: parts.relocation,
             directories: parts.directories,
             disk_questions: parts.disk_questions,

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, join4};
 use quoit_client::tracking::{Awaited, FeedOptions, History, LaneCount, TrackingChange, WaitError};
-use quoit_client::{Context, Key, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
+use quoit_client::{Context, Item, Key, KeyCondition, NewKind, NewTable, TableOptions, WallTime};
 use quoit_ring::TableId;
 use quoit_storage::version::{Actor, Dot};
 
@@ -110,11 +110,13 @@ pub(super) async fn run(program: &Program) -> Outcome {
         let values = BTreeMap::from_iter(
             items.iter().map(|it| (text(&it.key.partition), text(&it.siblings[0].bytes))),
         );
-        let expiring = items.iter().find(|it| it.siblings[0].expires.is_some());
-        let fault = books
-            .borrow()
-            .fault_in(&values, id, at)
-            .or(expiring.map(|it| format!("{it:?} expires")));
+        let has_other_expiry = |item: &&Item| {
+            let (key, value) = (text(&item.key.partition), &item.siblings[0]);
+            books.borrow().expires(&key, &text(&value.bytes)) != value.expires.is_some()
+        };
+        let wrong = items.iter().find(has_other_expiry);
+        let fault = books.borrow().fault_in(&values, id, at);
+        let fault = fault.or(wrong.map(|it| format!("{it:?} has another expiry than its write")));
         program.expect(
             |it| &mut it.restores,
             fault.is_none(),
@@ -260,6 +262,12 @@ async fn restore(program: &Program, books: &RefCell<Books>, name: &str) -> Outco
 }
 
 impl Books {
+    /// Whether this value of a key was written with a time to live.
+    fn expires(&self, key: &str, value: &str) -> bool {
+        let mut writes = self.writes.get(key).into_iter().flatten();
+        writes.any(|it| it.expires && it.value.as_deref() == Some(value))
+    }
+
     /// What is wrong with the values of a table that was restored to this time.
     fn fault_in(
         &self,

@@ -3,7 +3,7 @@
 //! A change may wait until its client's deadline, and other nodes may change the tables meanwhile. So the table that a
 //! change refers to is determined once, when the request arrives:
 //!
-//! - **Drop** and **alter** refer to the table that has the name at that moment. If this table is dropped, the change
+//! - **Drop** and **alter** refer to the table that has the name at that moment. If this table is dropped or renamed, the change
 //!   fails, and a later table with the same name is left alone. An alteration sets options to fixed values, so it does
 //!   no harm if it is proposed twice.
 //! - **Create** ends as soon as a newer record has a table with the name. It also ends if this node has missed records
@@ -24,18 +24,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
-use quoit_protocol::schema::{is_protected, refusal_by_protection};
+use quoit_protocol::schema::is_protected;
 use quoit_ring::{
-    Bucket, ClusterRecord, DatacentersError, Epoch, Quota, QuotaChange, TableAlteration, TableId,
-    TableSchema, WallTime,
+    Bucket, ClusterRecord, DatacentersError, Epoch, Quota, QuotaChange, Renaming, Table,
+    TableAlteration, TableId, TableSchema, WallTime,
 };
 
 use super::change_result::ChangeResult;
 use super::members::{OperatorChange, RecordId};
-use super::schemas;
 use super::tables::{NewTable, altered, check_schema, configured};
 use super::tracking::TrackingRequest;
 use super::{RecordConsensus, RecordEvent};
+use super::{names, schemas};
 use crate::event::Effects;
 use crate::time::Instant;
 
@@ -73,6 +73,17 @@ enum Meaning {
         name: String,
         /// Whether the client has named the table's id. Then it does not matter who has dropped the table.
         is_exact: bool,
+        /// When the request arrived; `None` if the table is not to be kept for restores.
+        time: Option<WallTime>,
+    },
+    Truncate {
+        table: TableId,
+        name: String,
+        time: WallTime,
+    },
+    Rename {
+        renamings: Vec<Renaming>,
+        time: WallTime,
     },
     Quota {
         table: TableId,
@@ -107,11 +118,13 @@ enum Meaning {
 }
 
 impl Meaning {
-    /// The name of the table; `None` if the change concerns no table.
+    /// The name of the table, or of the first one; `None` if the change concerns no table.
     fn table_name(&self) -> Option<&str> {
         match self {
+            Self::Rename { renamings, .. } => Some(renamings.first().map_or("", |it| &it.from)),
             Self::Create { table: NewTable { name, .. }, .. }
             | Self::Drop { name, .. }
+            | Self::Truncate { name, .. }
             | Self::Alter { name, .. }
             | Self::Configure { name, .. }
             | Self::Quota { name, .. }
@@ -134,6 +147,8 @@ impl<O> PendingChange<O> {
         match self.meaning {
             Meaning::Create { .. }
             | Meaning::Drop { .. }
+            | Meaning::Truncate { .. }
+            | Meaning::Rename { .. }
             | Meaning::Alter { .. }
             | Meaning::Configure { .. }
             | Meaning::Quota { .. }
@@ -255,6 +270,8 @@ impl<O: Clone> RecordConsensus<O> {
             | TableChange::CreateOrdered { since, .. }
             | TableChange::CreateForVolumes { since, .. }
             | TableChange::ChangeQuota { since, .. }
+            | TableChange::Truncate { since, .. }
+            | TableChange::Rename { since, .. }
             | TableChange::ConfigureBucket { since, .. }
                 if record.is_none_or(|record| record.epoch < since) =>
             {
@@ -301,17 +318,21 @@ impl<O: Clone> RecordConsensus<O> {
                 true => Ok(Meaning::Quota { table, name, changes }),
                 false => Err(ChangeResult::Replaced { may_be_done: false }),
             },
-            TableChange::DropExactly { name, table } => {
-                let record =
-                    record.filter(|it| table < it.table_id_next).ok_or(ChangeResult::NoRecord)?;
-                match record.table_by_id(table) {
-                    // The client's right was checked for the name.
-                    Some(it) if it.name != name || it.is_hidden() => {
-                        Err(ChangeResult::UnknownTable)
-                    }
-                    Some(_) | None => Ok(Meaning::Drop { table, name, is_exact: true }),
-                }
+            TableChange::DropExactly { table, .. } | TableChange::Purge { table, .. }
+                if table_id_next.is_none_or(|next| next <= table) =>
+            {
+                Err(ChangeResult::NoRecord)
             }
+            TableChange::DropExactly { name, table } => {
+                Ok(Meaning::Drop { table, name, is_exact: true, time: Some(time) })
+            }
+            TableChange::Purge { name, table } => {
+                Ok(Meaning::Drop { table, name, is_exact: true, time: None })
+            }
+            TableChange::Truncate { name, .. } => {
+                Ok(Meaning::Truncate { table: id_of(&name)?, name, time })
+            }
+            TableChange::Rename { renamings, .. } => Ok(Meaning::Rename { renamings, time }),
             TableChange::SetSchema { name, table, schema, tracking, .. } => match id_of(&name)?
                 == table
             {
@@ -323,7 +344,7 @@ impl<O: Clone> RecordConsensus<O> {
                 Ok(Meaning::Track { table: id_of(&name)?, name, tracking: request(tracking) })
             }
             TableChange::Drop { name } => {
-                Ok(Meaning::Drop { table: id_of(&name)?, name, is_exact: false })
+                Ok(Meaning::Drop { table: id_of(&name)?, name, is_exact: false, time: Some(time) })
             }
             TableChange::Alter { name, alteration } => {
                 Ok(Meaning::Alter { table: id_of(&name)?, name, alteration })
@@ -355,6 +376,8 @@ impl<O> PendingChange<O> {
             Meaning::Create { table, unseen } => (table, unseen),
             // `next_record` compares these with the tables of the record.
             Meaning::Drop { .. }
+            | Meaning::Truncate { .. }
+            | Meaning::Rename { .. }
             | Meaning::Alter { .. }
             | Meaning::Configure { .. }
             | Meaning::Quota { .. }
@@ -371,7 +394,7 @@ impl<O> PendingChange<O> {
         };
         let next = record.table_id_next;
         let first = unseen.replace(unseen.map_or(next, |first| first.max(next)))?;
-        let made = || record.tables.iter().filter(|table| table.id >= first);
+        let made = || record.tables.iter().filter(|it| it.id >= first && !it.is_kept());
         if let Some(table) = made().find(|table| table.name == wanted.name) {
             return Some(wanted.result_beside(table));
         }
@@ -388,6 +411,9 @@ impl<O> PendingChange<O> {
     /// Whether `newest`, which is decided but still being saved, has another state of the table than `record`. Then
     /// `record` must not give the result: the client may have been told of the later state already.
     fn is_table_changed(&self, record: &ClusterRecord, newest: Option<&ClusterRecord>) -> bool {
+        if let Meaning::Rename { .. } = self.meaning {
+            return newest.is_some_and(|newest| newest.tables != record.tables);
+        }
         // The later state matters for a drop only if it may have ended the table's protection.
         let is_drop = matches!(self.meaning, Meaning::Drop { table, .. }
             if !record.table_by_id(table).is_some_and(is_protected));
@@ -410,6 +436,7 @@ impl<O> PendingChange<O> {
         match &self.meaning {
             Meaning::Create { table, .. } => next = table.add_to(next)?,
             Meaning::Drop { table, .. }
+            | Meaning::Truncate { table, .. }
             | Meaning::Alter { table, .. }
             | Meaning::Configure { table, .. }
             | Meaning::Quota { table, .. }
@@ -455,8 +482,9 @@ impl<O> PendingChange<O> {
                 // Older nodes would drop the quota from the records that they pass on.
                 next.extension.get_or_insert_default();
             }
-            Meaning::Drop { table, name, is_exact } => {
-                let Some(doomed) = record.table_by_id(*table) else {
+            Meaning::Drop { table, name, is_exact, time } => {
+                let found = record.table_by_id(*table).filter(|it| time.is_none() || !it.is_kept());
+                let Some(doomed) = found else {
                     return Err(match record.table(name) {
                         _ if *is_exact => ChangeResult::Done,
                         Some(_) => ChangeResult::Replaced { may_be_done: self.is_proposed },
@@ -464,16 +492,27 @@ impl<O> PendingChange<O> {
                         None => ChangeResult::UnknownTable,
                     });
                 };
-                if let Some(refusal) = refusal_by_protection(doomed) {
-                    return Err(ChangeResult::Invalid(refusal));
+                // The client's right was checked for the name.
+                if doomed.role_name() != name || doomed.is_hidden() {
+                    return Err(ChangeResult::UnknownTable);
                 }
-                if may_keep_quotas {
+                if may_keep_quotas && !doomed.is_kept() {
                     next.keep_quota(doomed);
                 }
-                next = next
-                    .without_table(doomed)
-                    .map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
+                next = match time {
+                    Some(time) => names::dropped(next, doomed, *time)?,
+                    None => names::purged(next, doomed)?,
+                };
             }
+            Meaning::Truncate { table, name, time } => {
+                // The table was in use after the request had arrived. So whichever change has dropped it, its keys are gone as asked.
+                if self.is_proposed && record.table_by_id(*table).is_none_or(Table::is_kept) {
+                    return Err(ChangeResult::Done);
+                }
+                let at = self.position_of(*table, name, record)?;
+                next = names::truncated(next, &record.tables[at], *time)?;
+            }
+            Meaning::Rename { renamings, time } => next = names::renamed(next, renamings, *time)?,
             Meaning::Operator(change) => {
                 return change.next_record(record, was_possible).map(Some);
             }
@@ -487,14 +526,15 @@ impl<O> PendingChange<O> {
         Ok(Some(next))
     }
 
-    /// The position of the table that is to be changed, or the result if the table was dropped.
+    /// The position of the table that is to be changed, or the result if the table was dropped or renamed.
     fn position_of(
         &self,
         table: TableId,
         name: &str,
         record: &ClusterRecord,
     ) -> Result<usize, ChangeResult> {
-        record.tables.iter().position(|it| it.id == table).ok_or_else(|| match record.table(name) {
+        let is_meant = |it: &Table| it.id == table && it.name == name;
+        record.tables.iter().position(is_meant).ok_or_else(|| match record.table(name) {
             Some(_) => ChangeResult::Replaced { may_be_done: self.is_proposed },
             None => ChangeResult::UnknownTable,
         })

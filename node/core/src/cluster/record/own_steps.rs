@@ -24,6 +24,8 @@ pub(crate) enum OwnSteps {
     Transactions(BTreeSet<TableId>),
     Holds(Vec<HoldStep>),
     Marks(Marks),
+    /// The kept tables whose windows have ended.
+    Purges(BTreeSet<TableId>),
 }
 
 /// The latest [`OwnSteps`] of each job.
@@ -33,6 +35,7 @@ pub(crate) struct WantedSteps {
     pub(crate) transactions: BTreeSet<TableId>,
     pub(crate) holds: Vec<HoldStep>,
     pub(crate) marks: Marks,
+    pub(crate) purges: BTreeSet<TableId>,
 }
 
 impl WantedSteps {
@@ -48,6 +51,7 @@ impl WantedSteps {
             }
             OwnSteps::Holds(steps) => replace(&mut self.holds, steps) != self.holds,
             OwnSteps::Marks(marks) => replace(&mut self.marks, marks) != self.marks,
+            OwnSteps::Purges(tables) => replace(&mut self.purges, tables) != self.purges,
         }
     }
 }
@@ -73,11 +77,12 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// The next record with the wanted steps; `None` if no step has an effect, or if this node may have lost data.
     pub(super) fn record_with_own_steps(&self) -> Option<ClusterRecord> {
-        let WantedSteps { tracking, transactions, holds, marks } = &self.own_steps;
+        let WantedSteps { tracking, transactions, holds, marks, purges } = &self.own_steps;
         let has_steps = !tracking.is_empty()
             || !transactions.is_empty()
             || !holds.is_empty()
-            || !marks.is_empty();
+            || !marks.is_empty()
+            || !purges.is_empty();
         let mut next = self.current().filter(|_| has_steps && self.may_want())?.clone();
         next.epoch = Epoch(next.epoch.0.checked_add(1)?);
         let mut has_changed = next.add_marks(marks.clone());
@@ -89,6 +94,9 @@ impl<O: Clone> RecordConsensus<O> {
         }
         for table in transactions {
             has_changed |= next.enable_transactions(*table);
+        }
+        for table in purges {
+            has_changed |= next.end_keeping(*table);
         }
         has_changed.then_some(next)
     }

@@ -46,6 +46,9 @@ impl RegisterOperation {
         (self.routing, self.tally) = (routing, tally);
         self.epoch = turn.cluster.consensus.epoch();
         let tables = turn.cluster.consensus.current().zip(self.table(turn));
+        if tables.is_some_and(|(_, table)| table.is_kept()) && !self.end_requests_of_clients(turn) {
+            return Progress::Done;
+        }
         self.is_tracked = tables.is_some_and(|(_, table)| table.is_tracked());
         (self.wake_at, self.patience_ends, self.is_patient) = (None, None, true);
         let obeying = tables.filter(|(record, table)| record.obeys_holds(table));
@@ -309,6 +312,20 @@ impl RegisterOperation {
         for waiting in self.requests.extract_if(.., |waiting| is_late(waiting)) {
             waiting.request.refuse(&failure, turn);
         }
+    }
+
+    /// Refuses what clients ask of a table that was dropped, and is only kept for restores. Replicas serve only the rounds of their own
+    /// epoch, so no write succeeds there once most of them know of the drop. Returns whether requests are left.
+    fn end_requests_of_clients(&mut self, turn: &mut Turn<'_>) -> bool {
+        let is_of_client = |it: &mut WaitingRequest| {
+            !it.request.is_background()
+                && !matches!(it.request.task, super::RegisterTask::Release { .. })
+        };
+        let failure = not_done(FailureCode::UnknownTable, "the table was dropped meanwhile");
+        for waiting in self.requests.extract_if(.., is_of_client) {
+            waiting.request.refuse(&failure, turn);
+        }
+        !self.requests.is_empty()
     }
 
     pub(super) fn refuse_all(&mut self, failure: &Failure, turn: &mut Turn<'_>) -> Progress {

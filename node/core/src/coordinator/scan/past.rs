@@ -40,12 +40,12 @@ impl ScanOperation {
                 && !set.has_intended_write()
                 && version.expires.is_none_or(|end| at < end.wall());
             let out_of_line = values.iter().find(|it| it.dot == version.dot).map(|it| &it.bytes);
-            let past = || past_of(&version.content, version.extension.as_deref(), out_of_line, at);
+            let past = || past_of(version, version.extension.as_deref(), out_of_line, at);
             match is_final.then(past) {
                 None | Some(Past::OutOfLine) => page.open.push(client_key(key)),
                 Some(Past::Elsewhere) => {}
-                Some(Past::Value(bytes, checksum)) => {
-                    page.values.push(PastValue { key: client_key(key), bytes, checksum });
+                Some(Past::Value(bytes, checksum, expires)) => {
+                    page.values.push(PastValue { key: client_key(key), bytes, checksum, expires });
                 }
             }
         }

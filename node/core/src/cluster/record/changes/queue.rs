@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A version has at most one change for each name of a table, and these changes keep their order. So each table passes through
 //!   the same states as with a version for each change, and an epoch identifies a feed or a sweep of its table.
-//! - A change by an operator has a version of its own, because it is recognised by the hash of this version.
+//! - A change by an operator has a version of its own, because it is recognised by the hash of this version. So has a renaming,
+//!   which concerns several names.
 //! - Only a record in force refuses a change, and only if no proposal for its successor can contain the change.
 
 use std::collections::BTreeSet;
@@ -98,7 +99,7 @@ impl<O: Clone> RecordConsensus<O> {
         let mut names = BTreeSet::new();
         for (at, change) in self.changes.iter_mut().take(SHARING_MAX).enumerate() {
             let name = change.meaning.table_name();
-            let is_alone = name.is_none();
+            let is_alone = name.is_none() || matches!(change.meaning, Meaning::Rename { .. });
             if is_alone && at > 0 {
                 break;
             }

@@ -37,14 +37,13 @@ impl Computed {
     /// The outcome of a read of the value that the key had at a point in time.
     pub(super) fn report_past(&self, at: WallTime) -> Result<Outcome, ValueMissing> {
         let extension = self.extension.as_deref();
-        let past =
-            self.version.as_ref().map(|it| past_of(&it.content, extension, self.bytes(), at));
+        let past = self.version.as_ref().map(|it| past_of(it, extension, self.bytes(), at));
         Ok(match past.unwrap_or(Past::Elsewhere) {
             Past::Elsewhere => Outcome::of(Verdict::Done),
             Past::OutOfLine => return Err(ValueMissing),
-            Past::Value(None, _) => Outcome::of(Verdict::ConditionFalse),
-            Past::Value(Some(value), checksum) => {
-                let sibling = Sibling { value, checksum, expires: None, written: HybridTime::ZERO };
+            Past::Value(None, ..) => Outcome::of(Verdict::ConditionFalse),
+            Past::Value(Some(value), checksum, expires) => {
+                let sibling = Sibling { value, checksum, expires, written: HybridTime::ZERO };
                 Outcome { value: Some(sibling), ..Outcome::of(Verdict::Done) }
             }
         })

@@ -1,0 +1,50 @@
+//! How a [`Table`] follows its name to another table (`internals/names.md`).
+//!
+//! The session directs each single request. A protocol of several requests must stay in one table, so it takes the table of the
+//! moment from here, and begins again if that is dropped.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use quoit_ring::{ClusterRecord, TableId};
+use quoit_session::Request;
+
+use crate::Table;
+
+impl Table {
+    /// The table that this handle means in a record.
+    pub(crate) fn definition_in<'a>(
+        &self,
+        record: &'a ClusterRecord,
+    ) -> Option<&'a quoit_ring::Table> {
+        match self.follows_name {
+            true => record.successor_of(&self.definition),
+            false => record.table_by_id(self.definition.id),
+        }
+    }
+
+    /// The id of the table that this handle means, as far as the client knows.
+    pub(crate) fn present_id(&self) -> TableId {
+        self.definition_in(&self.driver.record()).map_or(self.definition.id, |table| table.id)
+    }
+
+    /// A handle for that table. It differs from this one only if the table was replaced.
+    pub(crate) fn present(&self) -> Cow<'_, Self> {
+        let record = self.driver.record();
+        match self.definition_in(&record).filter(|table| table.id != self.definition.id) {
+            Some(table) => Cow::Owned(Self { definition: Arc::new(table.clone()), ..self.clone() }),
+            None => Cow::Borrowed(self),
+        }
+    }
+
+    /// Whether the table that this handle has meant a moment ago is dropped, and another one has taken its place.
+    pub(crate) fn is_replaced(&self, meant: TableId) -> bool {
+        let record = self.driver.record();
+        record.table_by_id(meant).is_none() && self.definition_in(&record).is_some()
+    }
+
+    /// Lets a request follow the name if this handle does.
+    pub(crate) fn directed(&self, request: Request) -> Request {
+        request.following(self.follows_name.then(|| Arc::clone(&self.definition)))
+    }
+}

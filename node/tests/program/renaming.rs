@@ -1,0 +1,185 @@
+//! Renamed, truncated and replaced tables, and the clients that use them meanwhile.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use futures_util::future::{join, join_all};
+use quoit_client::feed::{Scope, Start};
+use quoit_client::index::SortRange;
+use quoit_client::objects::Put;
+use quoit_client::{ConditionError, Context, Profile, ScanRange, Session, Table};
+use quoit_sandbox::{Up, fails, succeeds, until_async};
+use serde_json::json;
+
+use crate::cluster;
+
+fn run(up: &Up, line: &str) -> String {
+    up.run(&Vec::from_iter(line.split(' ')))
+}
+
+/// Makes a request of each kind that the table has.
+async fn use_once(client: &quoit_client::Client, table: &Table, key: String) {
+    let name = table.name();
+    table.replace(key.clone(), r#"{"user":"ann"}"#).await.expect(name);
+    let reading = table.get(key.clone()).await.expect(name);
+    table.scan(key.clone(), ScanRange::default()).collect().await.expect(name);
+    if name == "ordered" {
+        table.range(ScanRange::default()).collect().await.expect(name);
+    }
+    if matches!(name, "register" | "kept") {
+        table.add("sum", 1).await.expect(name);
+        client
+            .transaction()
+            .add(table, format!("{key}/a"), 1)
+            .add(table, format!("{key}/b"), -1)
+            .run()
+            .await
+            .expect(name);
+    }
+    if name == "siblings" {
+        table.delete(key, &reading.context).await.expect(name);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_clients_follow_truncations_without_an_error() {
+    let up = cluster().vnodes(16).start();
+    let names = ["latest", "siblings", "register", "kept", "ordered"];
+    for options in ["", " --policy siblings", " --policy register", " --recovery 1h", " --ordered"]
+        .iter()
+        .zip(names)
+    {
+        run(&up, &format!("tables create {}{}", options.1, options.0));
+    }
+    let (client, operator) = (up.client_async().await, up.client_async().await);
+    let (is_done, rounds) = (&AtomicBool::new(false), &names.map(|_| AtomicU64::new(0)));
+    let work = async |(name, rounds): (&str, &AtomicU64)| {
+        let table = client
+            .table(name)
+            .await
+            .expect("it was created")
+            .with_profile(&Profile::new().session(Session::new()));
+        while !is_done.load(Ordering::Relaxed) {
+            use_once(&client, &table, format!("key {}", rounds.load(Ordering::Relaxed) % 4)).await;
+            rounds.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let truncate = async {
+        for (name, rounds) in names.iter().zip(rounds).cycle().take(3 * names.len()) {
+            let table = operator.table(name).await.expect("it was created");
+            table.replace("before", "x").await.expect(name);
+            operator.truncate_table(name).await.expect(name);
+            assert!(table.get("before").await.expect(name).is_absent());
+            let seen = rounds.load(Ordering::Relaxed);
+            until_async("the client goes on", async || rounds.load(Ordering::Relaxed) > seen).await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    join(join_all(names.into_iter().zip(rounds).map(work)), truncate).await;
+    up.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncated_table_keeps_its_definition_and_nothing_of_its_data() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create orders --policy register --feed on --ttl 1h --max-bytes 1G");
+    run(&up, "index create orders by-user --partition /user");
+    run(&up, "tables create carts --policy siblings");
+    let client = up.client_async().await;
+    let (orders, carts) = (
+        client.table("orders").await.expect("created"),
+        client.table("carts").await.expect("created"),
+    );
+    let photos = client.create_bucket("photos", Default::default()).await.expect("created");
+    photos.put("cat", &b"purr"[..], Put::default()).await.expect("written");
+    let index = orders.index("by-user").await.expect("it is active");
+    let mut watch = orders.watch(Scope::Table, Start::Now).await.expect("the feed is on");
+    let order = orders.replace("1", r#"{"user":"ann"}"#).await.expect("written");
+    watch.next().await.expect("the write has an event");
+    let cart = carts.put("ann", "apples", &Context::none()).await.expect("written");
+
+    up.fails(&["tables", "truncate", "orders"], 2, "its feed will end");
+    let before = up.json(&["tables"])["tables"][0].take();
+    for table in ["orders", "carts", "photos"] {
+        run(&up, &format!("tables truncate {table} --yes"));
+    }
+    let after = up.json(&["tables"])["tables"][0].take();
+    for field in ["table", "n", "policy", "ttl_ms"] {
+        assert_eq!(after[field], before[field]);
+    }
+    assert_eq!(after["quota"]["max_bytes"], before["quota"]["max_bytes"]);
+    assert!(watch.next().await.is_err(), "a reader must not miss that all keys are gone");
+    assert_eq!(index.query("ann", SortRange::All).collect().await.expect("it follows").len(), 0);
+    assert!(photos.head("cat").await.expect("the handle follows").is_none());
+    photos.put("dog", &b"woof"[..], Put::default()).await.expect("written");
+
+    // What was read before fits nothing that is there now, and replaces nothing.
+    let mut watch = orders.watch(Scope::Table, Start::Now).await.expect("the new table has a feed");
+    orders.replace("1", r#"{"user":"ben"}"#).await.expect("written");
+    watch.next().await.expect("the write has an event");
+    let outdated = orders.put_if_context("1", "{}", &order.context).await;
+    assert!(matches!(outdated, Err(ConditionError::NotMet(_))), "{outdated:?}");
+    carts.put("ann", "pears", &Context::none()).await.expect("written");
+    carts.put("ann", "figs", &cart.context).await.expect("the context is no error");
+    assert_eq!(carts.get("ann").await.expect("read").siblings.len(), 2);
+    up.stop();
+}
+
+#[test]
+fn roles_quotas_and_running_clients_stay_with_a_name() {
+    let up = cluster().vnodes(16).start();
+    run(&up, "tables create live --max-bytes 1G");
+    run(&up, "tables create next");
+    run(&up, "put live colour blue");
+    run(&up, "put next colour green");
+    let reader = up.issue_client("reader", &["--role", "admin", "--table", "live"]);
+    let as_reader = |line: &str| {
+        let mut command = up.quoit();
+        command.arg("--client").arg(&reader).args(line.split(' '));
+        command
+    };
+    fails(&mut as_reader("tables rename live mine"), 5, "may not");
+    up.fails(&["tables", "rename", "live", "next"], 2, "--replace");
+    up.fails(&["tables", "rename", "live", "no/name"], 2, "1 to 64 letters");
+    let client = up.client();
+    let live = client.table("live").expect("it was created");
+    let colour = || live.get("colour").expect("the handle follows").siblings[0].bytes.clone();
+
+    run(&up, "tables rename live old");
+    assert_eq!(colour(), "blue");
+    run(&up, "tables rename next live");
+    quoit_sandbox::until("the client has heard of it", || colour() == "green");
+    assert_eq!(succeeds(&mut as_reader("get live colour")), "green\n");
+    assert!(!as_reader("get old colour").status().expect("it runs").success());
+    assert!(up.json(&["tables"])["tables"][1]["quota"].is_object());
+
+    up.fails(&["tables", "rename", "old", "live", "--replace"], 2, "add --yes");
+    run(&up, "tables rename old live --replace --yes");
+    assert_eq!(colour(), "blue");
+    assert_eq!(up.json(&["tables"])["tables"].as_array().map(Vec::len), Some(1));
+    up.stop();
+}
+
+#[test]
+fn a_protected_table_keeps_its_data_and_takes_its_protection_to_a_new_name() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create users --key id:S");
+    run(&up, "tables create others --key id:S");
+    run(&up, "tables alter users --deletion-protection on");
+    let long = "u".repeat(100);
+    run(&up, &format!("tables rename users {long}"));
+    let client = up.client();
+    let (stored, library) = (quoit_client::TableSchema::table_name(&long), client.inner());
+    let [users, others] = [&*stored, "others"].map(|name| client.table(name).expect("it is there"));
+    assert_eq!(users.inner().definition().full_name(), long);
+    let replacing = quoit_client::Renaming::new(others.inner().definition(), &long)
+        .replacing(users.inner().definition());
+    for refused in [
+        client.wait(library.truncate_table(&stored)),
+        client.wait(library.purge_table(&stored)),
+        client.wait(library.rename_tables([replacing])),
+    ] {
+        assert!(refused.expect_err("it is protected").to_string().contains("deletion protection"));
+    }
+    assert_eq!(up.json(&["tables"])["tables"][0]["deletion_protection"], json!(true));
+    up.stop();
+}
