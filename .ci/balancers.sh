@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Restarts three nodes one after the other, behind nginx and HAProxy with the configurations of node/balancers. Clients of DynamoDB and S3
-# go through both, and repeat nothing. No request may fail.
+# go through both, and repeat nothing. No request may fail. Then nodes fail before they answer, and no write may arrive twice.
 #
 # Usage: .ci/balancers.sh PROGRAM
 set -euo pipefail
@@ -54,3 +54,7 @@ until [ -e "$scratch/running" ]; do kill -0 "$load"; sleep 0.1; done
 roll
 rm "$scratch/running"
 wait "$load" || { cat "$scratch/nginx.log"; exit 1; }
+
+kill "${processes[@]}"
+wait "${processes[@]}" || true
+python3 .ci/calls/repeated.py "$tls" $((port + 100)) "$port" $((port + 2))
