@@ -23,7 +23,7 @@ const MARKUP: &str = include_str!("page/page.html");
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The files in `/ui`: name, content type and text.
-const FILES: [(&str, &str, &str); 25] = [
+const FILES: [(&str, &str, &str); 26] = [
     ("page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("page.js", SCRIPT, include_str!("page/page.js")),
@@ -48,6 +48,7 @@ const FILES: [(&str, &str, &str); 25] = [
     ("requests.js", SCRIPT, include_str!("page/requests.js")),
     ("search.js", SCRIPT, include_str!("page/search.js")),
     ("table.js", SCRIPT, include_str!("page/table.js")),
+    ("trail.js", SCRIPT, include_str!("page/trail.js")),
     ("values.js", SCRIPT, include_str!("page/values.js")),
 ];
 

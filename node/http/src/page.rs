@@ -91,7 +91,8 @@ impl ClusterDocument {
         let mut document = Value::clone(&overview.document);
         if !requester.sees_all_keys() {
             for list in ["hot_keys", "large_sets", "slow_keys"] {
-                document[list] = Value::Array(Vec::new());
+                // Empty lists would say that there are no such keys.
+                document[list] = Value::Null;
             }
         }
         document["asked"] = self.node.to_string().into();

@@ -4,20 +4,23 @@ import { tableLink } from "./address.js";
 import { kindOf } from "./definition.js";
 import { failure } from "./notices.js";
 import { ask } from "./requests.js";
+import { resume } from "./trail.js";
 import { bytes, count, element, table } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 
 let reading = new AbortController();
 
-// Reads the list, and shows it. `refusal` is the reason why the role may not see the cluster, or null.
-export async function open(refusal) {
+// Reads the list, and shows it. With `isForTables`, the role may not see the cluster.
+export async function open(isForTables) {
   close();
   const { signal } = reading;
-  $("catalog-refusal").replaceChildren(...(refusal ? [failure(refusal)] : []));
+  $("catalog-role").hidden = !isForTables;
   $("catalog").replaceChildren(element("p", "quiet", "Reading\u2026"));
-  const made = await ask("v1/tables?size=true", signal).then(list, failure);
-  if (!signal.aborted) $("catalog").replaceChildren(made);
+  const made = await ask("v1/tables?size=true", signal).then((answer) => list(answer, isForTables), failure);
+  if (signal.aborted) return;
+  $("catalog").replaceChildren(made);
+  resume();
 }
 
 export function close() {
@@ -25,7 +28,7 @@ export function close() {
   reading = new AbortController();
 }
 
-function list({ tables }) {
+function list({ tables }, isForTables) {
   // Only tables that the role may read have a size. They come first.
   const lacksSize = (row) => row.bytes_estimate === undefined;
   tables.sort((one, other) => lacksSize(one) - lacksSize(other) || one.name.localeCompare(other.name, "en", { numeric: true }));
@@ -38,6 +41,6 @@ function list({ tables }) {
       ["Size", "number", (row) => bytes(row.bytes_estimate)],
     ],
     tables,
-    "There are no tables yet. Create one: `quoit tables create carts --policy siblings`",
+    isForTables ? "This role has no tables yet." : "There are no tables yet. Create one: `quoit tables create carts --policy siblings`",
   );
 }

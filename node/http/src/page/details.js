@@ -1,6 +1,6 @@
 // Shows all figures of the node that was clicked.
 
-import { age, bytes, count, dot, element, nothing, pairs, percent, table, time } from "./words.js";
+import { age, bytes, count, dot, element, nothing, pairs, percent, table, time, update } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 
@@ -8,7 +8,7 @@ const $ = (id) => document.getElementById(id);
 export function show(node) {
   $("details").hidden = node === undefined;
   if (node === undefined) return;
-  $("pairs").replaceChildren(...pairs(pairsOf(node)));
+  update($("pairs"), ...pairs(pairsOf(node)));
   $("operations").replaceChildren(...(node.operations ? [operationsOf(node)] : []));
   $("peers").replaceChildren(...(node.operations ? [peersOf(node)] : []));
 }

@@ -1,7 +1,7 @@
 // Shows what an operator needs first: the problems, and the figures of the whole cluster.
 
 import { arranged, nameOf } from "./nodes.js";
-import { age, bytes, count, counted, dot, element, isDown, nothing, sum, time, withCommands } from "./words.js";
+import { age, bytes, count, counted, dot, element, isDown, nothing, sum, time, update, withCommands } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 // Number of problems that are shown without a click. The most severe ones come first.
@@ -9,20 +9,26 @@ const problemsShownMax = 3;
 // Maximum number of nodes that are offered below a problem.
 const concernedMax = 6;
 
-// Shows the verdict and the problems. `choose` is called with the id of a node that was clicked.
+// Shows the badge. `problems` is undefined if the role may not see the cluster, or nothing has been seen yet. With `isLost`, the
+// last request has failed, so the page cannot know whether there are problems.
+export function showVerdict(problems, isLost) {
+  $("verdict").hidden = problems === undefined;
+  $("verdict").className = `verdict ${isLost ? "unknown" : problems?.length === 0 ? "good" : "bad"}`;
+  const known = problems?.length > 0 ? `! ${counted(problems.length, "problem")}` : "\u2713 no problems";
+  update($("verdict"), problems === undefined ? "" : isLost ? "? state unknown" : known);
+}
+
+// Shows the problems. `choose` is called with the id of a node that was clicked.
 export function showProblems({ problems, nodes }, choose) {
-  $("verdict").hidden = false;
-  $("verdict").classList.toggle("bad", problems.length > 0);
-  $("verdict").textContent = problems.length === 0 ? "\u2713 no problems" : `! ${counted(problems.length, "problem")}`;
-  // Screen readers read every change of this element aloud: change it only if the problems have changed.
-  if (JSON.stringify(problems) === $("problems").dataset.shown) return;
-  $("problems").dataset.shown = JSON.stringify(problems);
   const shown = problems.map((problem) => {
     const words = [element("p", "", ...withCommands(problem.what))];
     if (problem.remedy) words.push(element("p", "", ...withCommands(problem.remedy)));
     const concerned = nodes.filter((node) => problem.nodes.includes(node.node));
     if (concerned.length > 0) words.push(links(concerned, choose));
-    return element("div", "problem", ...words);
+    const made = element("div", "problem", ...words);
+    // The other words of a problem have times and numbers, which keep changing.
+    made.dataset.key = JSON.stringify([problem.nodes, Array.from(made.querySelectorAll("code"), (code) => code.textContent)]);
+    return made;
   });
   // A single further problem takes hardly more room than the line that would hide it.
   if (shown.length > problemsShownMax + 1) {
@@ -31,7 +37,7 @@ export function showProblems({ problems, nodes }, choose) {
     box.open = $("problems").querySelector("details")?.open ?? false;
     shown.push(box);
   }
-  $("problems").replaceChildren(...shown);
+  update($("problems"), ...shown);
 }
 
 // Buttons that lead to nodes. The text of a problem has only their ids, so the buttons add the name and the place.
@@ -39,6 +45,7 @@ function links(nodes, choose) {
   const buttons = nodes.slice(0, concernedMax).map((node) => {
     const button = element("button", "", element("b", "", node.node), ` ${nameOf(node) ?? ""} `, element("span", "quiet", `${node.datacenter}/${node.rack}`));
     button.type = "button";
+    button.value = node.node;
     button.addEventListener("click", () => choose(node.node));
     return button;
   });

@@ -6,16 +6,17 @@ import * as catalog from "./catalog.js";
 import * as chart from "./chart.js";
 import * as details from "./details.js";
 import { ofText } from "./encoding.js";
-import { showFigures, showProblems } from "./figures.js";
+import { showFigures, showProblems, showVerdict } from "./figures.js";
 import * as lookup from "./lookup.js";
 import * as nodes from "./nodes.js";
 import * as plan from "./plan.js";
-import { ask, onUnauthorized, query, reason, useToken } from "./requests.js";
+import { ask, hasToken, isToken, onUnauthorized, query, reason, useToken } from "./requests.js";
 import * as ring from "./ring.js";
 import * as jobs from "./jobs.js";
 import * as tablePage from "./table.js";
 import * as tracking from "./tracking.js";
-import { age, bytes, count, dot, element, fill, grouped, key, learn, meter, rate, sum, table, time, visible } from "./words.js";
+import * as trail from "./trail.js";
+import { age, bytes, count, dot, element, fill, grouped, key, learn, meter, rate, sum, table, time, update, visible } from "./words.js";
 
 // Times are in milliseconds.
 const refreshInterval = 1_000;
@@ -26,8 +27,10 @@ const $ = (id) => document.getElementById(id);
 let place = address.current();
 let chosen = null;
 let needsToken = false;
-// Why the role may not see the cluster; null if it may, or if that is not known yet.
-let refusal = null;
+// Whether the node has said that the role may not see the cluster.
+let isRefused = false;
+// How often the page has forgotten the cluster. An answer from before that belongs to another token.
+let sessions = 0;
 let isLost = false;
 let last = null;
 let lastAt = 0;
@@ -37,6 +40,7 @@ let found = null;
 
 // Shows what the address names.
 function navigate() {
+  trail.arrive();
   place = address.current();
   chosen = place.node ?? null;
   needsToken = false;
@@ -46,6 +50,7 @@ function navigate() {
   if (view() === "catalog-page") openCatalog();
   else catalog.close();
   if (last !== null) show(last);
+  if (view() === "main") trail.resume();
   turn();
 }
 
@@ -53,18 +58,21 @@ function navigate() {
 function view() {
   if (needsToken) return "token-form";
   if (place.table !== undefined) return "table-page";
-  if (place.isList || refusal !== null) return "catalog-page";
+  if (place.isList || isRefused) return "catalog-page";
   return last === null ? null : "main";
 }
 
 function arrange() {
   for (const id of ["token-form", "table-page", "catalog-page", "main"]) $(id).hidden = id !== view();
+  $("account").hidden = !hasToken();
+  $("change-token").hidden = needsToken;
+  showVerdict(last?.problems, isLost);
   const problems = isLost ? "!" : last?.problems.length;
   document.title = `${problems ? `(${problems}) ` : ""}${place.table === undefined ? "" : `${visible(place.table)} \u2013 `}Quoit`;
 }
 
 function openCatalog() {
-  catalog.open(refusal);
+  catalog.open(isRefused);
   scrollTo(0, 0);
   $("catalog-name").focus({ preventScroll: true });
 }
@@ -74,34 +82,43 @@ async function turn() {
   timer = null;
   if (isAsking || needsToken) return;
   // The node notes each refusal in its audit log, so a refused request is not repeated.
-  if (refusal !== null) {
-    live("waiting", "no live figures for this role");
+  if (isRefused) {
+    live("off", "no live figures for this role");
     tablePage.refresh(place.table, null);
     return;
   }
   isAsking = true;
   const name = place.table;
+  const session = sessions;
   try {
-    last = await ask(`ui/cluster.json${query({ ring: ring.epoch() ?? undefined, table: name && ofText(name) })}`);
-    lastAt = Date.now();
-    if (!needsToken) live("live", "live");
-    show(last);
-    tablePage.refresh(name, last);
+    const answer = await ask(`ui/cluster.json${query({ ring: ring.epoch() ?? undefined, table: name && ofText(name) })}`);
+    if (session === sessions) onOverview(name, answer);
   } catch (error) {
-    const since = lastAt ? `, as it was ${age(Date.now() - lastAt)} ago` : "";
-    if (error.kind === "forbidden") onRefusal(error);
-    else if (!needsToken) live("lost", reason(error) + since);
+    if (session === sessions) onFailure(error);
   } finally {
     isAsking = false;
   }
-  // The address may have changed meanwhile.
-  if (name !== place.table || refusal !== null) turn();
+  // The address or the token may have changed meanwhile.
+  if (name !== place.table || isRefused || session !== sessions) turn();
   else timer = setTimeout(turn, document.hidden ? refreshIntervalHidden : refreshInterval);
 }
 
+function onOverview(name, overview) {
+  last = overview;
+  lastAt = Date.now();
+  live("live", "live");
+  show(last);
+  tablePage.refresh(name, last);
+}
+
+function onFailure(error) {
+  if (error.kind === "forbidden") onRefusal();
+  else live("lost", reason(error) + (lastAt ? `, as it was ${age(Date.now() - lastAt)} ago` : ""));
+}
+
 // A role for single tables may not see the cluster. It gets the list of tables instead.
-function onRefusal(error) {
-  refusal = error;
+function onRefusal() {
+  isRefused = true;
   forgetCluster();
   arrange();
   if (view() === "catalog-page") openCatalog();
@@ -111,7 +128,7 @@ function forgetCluster() {
   last = null;
   lastAt = 0;
   found = null;
-  $("verdict").hidden = true;
+  sessions += 1;
   $("cluster").textContent = $("asked").textContent = "";
 }
 
@@ -126,6 +143,7 @@ function live(state, words) {
 
 function askForToken(detail) {
   needsToken = true;
+  forgetCluster();
   tablePage.close();
   catalog.close();
   $("token-detail").textContent = detail;
@@ -135,7 +153,7 @@ function askForToken(detail) {
 
 function show(overview) {
   learn(overview);
-  $("cluster").textContent = `cluster ${overview.cluster.slice(0, 8)}, record ${overview.epoch}`;
+  update($("cluster"), `cluster ${overview.cluster.slice(0, 8)}, record ${overview.epoch}`);
   $("asked").textContent = `Shown by ${overview.asked}, which asks all members of the cluster once a second.`;
   showProblems(overview, choose);
   plan.show(overview, lastAt);
@@ -193,6 +211,11 @@ function shortList(nodes) {
 }
 
 function showKeys(overview) {
+  // The node leaves the lists out, because they have keys of any table.
+  if (overview.hot_keys === null) {
+    for (const id of ["hot-keys", "slow-keys", "large-sets"]) fill(id, element("p", "quiet", "This role may not see keys. That needs the role read-only for all tables."));
+    return;
+  }
   const name = (row) => {
     // Only the beginning of a long key is known here, so it cannot be looked up.
     const made = element(row.is_cut ? "span" : "button", "key", key(row));
@@ -290,10 +313,15 @@ function showRepair(overview) {
 
 $("token-form").addEventListener("submit", (event) => {
   event.preventDefault();
-  useToken($("token").value.trim());
+  const token = $("token").value.trim();
+  if (!isToken(token)) {
+    $("token-detail").textContent = "This is no token. A token has only letters from A to Z, digits and plain signs: check for quotes and spaces.";
+    return;
+  }
+  useToken(token);
   $("token").value = "";
   // The new token may have another role.
-  refusal = null;
+  isRefused = false;
   forgetCluster();
   live("waiting", "connecting");
   navigate();
@@ -301,6 +329,11 @@ $("token-form").addEventListener("submit", (event) => {
 onUnauthorized(askForToken);
 document.addEventListener("click", (event) => {
   if (event.target.matches(".other-token")) askForToken("");
+});
+$("sign-out").addEventListener("click", () => {
+  useToken(null);
+  // Hidden parts of the page still have what the token could read.
+  location.reload();
 });
 window.addEventListener("hashchange", navigate);
 const lookUp = lookup.begin((owners) => {

@@ -1,6 +1,6 @@
 // Shows the changes of members and of N: who joins and leaves, which virtual nodes still have to move, and for how long.
 
-import { bytes, count, element, isDown, meter, names } from "./words.js";
+import { bytes, count, element, isDown, meter, names, update } from "./words.js";
 
 const $ = (id) => document.getElementById(id);
 // The time left is estimated from the progress during this time, in milliseconds.
@@ -78,5 +78,5 @@ export function show(overview, now) {
     parts.push(element("p", "", `Changes of ${waiting} wait: `, element("code", "", "quoit plan"), " shows what would move, and how to start it."));
   }
   parts.push(...tables.map((change) => element("p", "", change.text)));
-  $("plan").replaceChildren(...parts);
+  update($("plan"), ...parts);
 }

@@ -7,9 +7,14 @@ const timeout = 6_000;
 // Deadline of a request that its caller can abort, in milliseconds. A node ends a listing after a minute.
 const timeoutLong = 70_000;
 // The last part of a problem's type, for answers that have only a status, such as those to HEAD.
-const kindsByStatus = { 401: "unauthorized", 403: "forbidden", 404: "absent" };
+const kindsByStatus = { 401: "unauthorized", 403: "forbidden", 404: "absent", 429: "throttled" };
+// Maximum number of repetitions of a request that exceeds the rate of its table.
+export const repetitionsMax = 120;
 
-let token = sessionStorage.getItem("quoit-token");
+// Whether a text can be a token. A browser refuses to send a header with some other characters.
+export const isToken = (text) => /^[!-~]+$/.test(text ?? "");
+
+let token = [sessionStorage.getItem("quoit-token")].find(isToken) ?? null;
 let askForToken = () => {};
 
 // An error answer of the node. `kind` is the last part of the problem's type, such as "forbidden".
@@ -23,9 +28,13 @@ export class Problem extends Error {
 // Why a request has failed, for the user.
 export const reason = (error) => (error instanceof TypeError || error.name === "TimeoutError" ? "the node does not answer" : error.message);
 
+export const hasToken = () => token !== null;
+
+// Sends this token from now on, or none with null.
 export function useToken(text) {
   token = text;
-  sessionStorage.setItem("quoit-token", token);
+  if (token === null) sessionStorage.removeItem("quoit-token");
+  else sessionStorage.setItem("quoit-token", token);
 }
 
 // Sets the function that is called with a reason whenever the node requires a token, or another token.
@@ -47,8 +56,26 @@ export function query(parameters) {
   return given.map(([name, value], at) => `${at ? "&" : "?"}${name}=${typeof value === "number" ? value : percentEncoded(value)}`).join("");
 }
 
-// Returns an answer whose body is not read yet. Throws a `Problem` if the node refuses the request.
-export async function request(address, { signal, headers = {}, isHead = false } = {}) {
+// Waits until a table with a limited rate may have room again. The pauses differ, so that waiting requests do not meet again.
+export async function pause(signal) {
+  await new Promise((resolve) => setTimeout(resolve, 500 + 1_000 * Math.random()));
+  signal.throwIfAborted();
+}
+
+// Returns an answer whose body is not read yet. Throws a `Problem` if the node refuses the request. A request that its caller can
+// abort waits for the rate of its table.
+export async function request(address, options = {}) {
+  for (let repetitions = 0; ; repetitions += 1) {
+    try {
+      return await requestOnce(address, options);
+    } catch (error) {
+      if (error.kind !== "throttled" || !options.signal || repetitions === repetitionsMax) throw error;
+    }
+    await pause(options.signal);
+  }
+}
+
+async function requestOnce(address, { signal, headers = {}, isHead = false }) {
   const sent = token;
   const answer = await fetch(address, {
     method: isHead ? "HEAD" : "GET",
@@ -60,7 +87,10 @@ export async function request(address, { signal, headers = {}, isHead = false } 
   if (answer.ok || answer.status === 300) return answer;
   const problem = new Problem({ ...(await answer.json().catch(() => ({}))), status: answer.status });
   // The user may have entered another token meanwhile.
-  if (answer.status === 401 && sent === token) askForToken(sent ? "This node does not accept the token." : problem.message);
+  if (answer.status === 401 && sent === token) {
+    useToken(null);
+    askForToken(sent ? "This node does not accept the token. It may have expired, or have been deleted." : problem.message);
+  }
   throw problem;
 }
 

@@ -145,7 +145,7 @@ function drawLoad(load) {
 
 function drawMarks(overview, found) {
   const vnodes = known.ring.owners.length;
-  const marks = overview.hot_keys.slice(0, 8).map((row, place) => {
+  const marks = (overview.hot_keys ?? []).slice(0, 8).map((row, place) => {
     // Put the mark at the end of the bar to which the key's requests belong.
     const [x, y] = at((row.vnode + 0.5) / vnodes, known.ends[Math.floor((row.vnode * known.parts) / vnodes)] + 7);
     const dot = drawn("circle", { class: "hot", cx: x, cy: y, r: place === 0 ? 5 : 3.5 });

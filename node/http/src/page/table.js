@@ -13,6 +13,7 @@ import { failure, notice } from "./notices.js";
 import { showObjects } from "./objects.js";
 import { ask, segment } from "./requests.js";
 import * as search from "./search.js";
+import { resume } from "./trail.js";
 import { keyName } from "./values.js";
 import { element, visible } from "./words.js";
 
@@ -97,6 +98,7 @@ async function read() {
     if (signal.aborted) return;
     $("items").style.minHeight = "";
     $("items").replaceChildren(...made);
+    resume();
   };
   $("items").ariaBusy = "true";
   // The page must not become shorter, and jump, while the next items are read.
@@ -114,7 +116,10 @@ async function read() {
     show(failure(error));
     if (!signal.aborted) showFacts();
   }
-  if (!signal.aborted) $("items").ariaBusy = "false";
+  if (signal.aborted) return;
+  // The values may have made the rows higher.
+  resume();
+  $("items").ariaBusy = "false";
 }
 
 search.begin((fields) => {

@@ -19,8 +19,8 @@ const dumpWidth = 8;
 
 const cut = (text, length) => (text.length > length ? `${start(text, length)}\u2026` : text);
 
-// The beginning of a text, without half of a surrogate pair at its end.
-const start = (text, length) => text.slice(0, length).replace(/[\ud800-\udbff]$/, "");
+// The beginning of a text. It does not end within a surrogate pair, an emoji of several parts, or a line end of Windows.
+const start = (text, length) => (text.length > length ? text.slice(0, length).replace(/[\r\u200d]?[\ud800-\udbff]?$/, "") : text);
 
 // A time in milliseconds since 1970. It is in UTC, so that people who share a link see the same.
 export const moment = (milliseconds) => new Date(milliseconds).toISOString().replace("T", " ").replace(/(\.000)?Z/, " UTC");
@@ -89,7 +89,7 @@ export function content(value) {
 }
 
 function longText(text, name) {
-  return growing(name, text.length, textLengthFirst, (length) => start(text, length).replace(/[^\t\n]+/g, visible));
+  return growing(name, text.length, textLengthFirst, (length) => start(text, length).replace(/[^\t\r\n]+|\r(?!\n)/g, visible));
 }
 
 // Shows the first part of something that has this `length`, and more with each click. `textUpTo` makes the text of a part.

@@ -77,8 +77,21 @@ export function key(row) {
   return visible(whole) + (row.is_cut ? "\u2026" : "");
 }
 
-// Shows invisible characters, and those that reverse the direction of text, by their code points.
-export const visible = (text) => text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, (letter) => `\\u{${letter.codePointAt(0).toString(16)}}`);
+// Invisible characters that belong to the spelling of ordinary text. Between Latin letters, they would make two keys look the same.
+const spelling = new RegExp(
+  [
+    // The joiners of Persian, and of the scripts of India.
+    /(?<=(?![\p{sc=Latin}\p{sc=Greek}\p{sc=Cyrillic}])\p{L}\p{M}*)[\u200c\u200d]/u,
+    // The marks of direction beside letters that are written from the right, and the Arabic signs of numbers.
+    /(?<=[\p{scx=Arabic}\p{scx=Hebrew}]\p{P}?)[\u061c\u200e\u200f]|[\u061c\u200e\u200f](?=[\p{scx=Arabic}\p{scx=Hebrew}])|[\u0600-\u0605\u06dd]/u,
+    // Emoji of several parts, and the flags of regions.
+    /(?<=\p{Extended_Pictographic}[\ufe0f\p{Emoji_Modifier}]?)\u200d(?=\p{Extended_Pictographic})|\u{1f3f4}[\u{e0061}-\u{e007a}]{4,6}\u{e007f}/u,
+  ].map((part) => part.source).join("|") + /|([\p{C}\p{Zl}\p{Zp}])/u.source,
+  "gu",
+);
+
+// Shows other invisible characters, and those that reverse the direction of text, by their code points.
+export const visible = (text) => text.replace(spelling, (found, other) => (other ? `\\u{${other.codePointAt(0).toString(16)}}` : found));
 
 // Makes an HTML element with a class. Children are elements or text.
 export function element(tag, name, ...children) {
@@ -94,6 +107,37 @@ export function fill(id, ...made) {
   const box = document.getElementById(id);
   const isEqual = made.length === box.children.length && made.every((child, at) => child.isEqualNode(box.children[at]));
   if (!isEqual && !box.matches(":active, :has(:focus-visible)")) box.replaceChildren(...made);
+}
+
+// Gives a box these children, and keeps each node that can stay. So a command remains selected while a time beside it counts on.
+// A child with `data-key` keeps its node also if others come or go before it. Nodes that stay keep their listeners.
+export function update(box, ...children) {
+  const made = children.map((child) => (child instanceof Node ? child : new Text(child)));
+  const keyOf = (node) => node?.dataset?.key;
+  const keys = new Set(made.map(keyOf));
+  for (const old of [...box.children]) if (keyOf(old) !== undefined && !keys.has(keyOf(old))) old.remove();
+  for (const [at, child] of made.entries()) {
+    const old = box.childNodes[at];
+    if (old === undefined || keyOf(old) !== keyOf(child)) box.insertBefore(child, old ?? null);
+    else if (old instanceof Text && child instanceof Text) updateText(old, child.data);
+    else if (tagOf(old) === tagOf(child)) update(old, ...child.childNodes);
+    else old.replaceWith(child);
+  }
+  while (box.childNodes.length > made.length) box.lastChild.remove();
+}
+
+const tagOf = (node) => JSON.stringify([node.nodeName, ...Array.from(node.attributes ?? [], ({ name, value }) => [name, value])]);
+
+// Replaces only the part of a text that differs, because a selection within a replaced part is lost.
+function updateText(node, text) {
+  const old = node.data;
+  if (old === text) return;
+  const shorter = Math.min(old.length, text.length);
+  let start = 0;
+  while (start < shorter && old[start] === text[start]) start += 1;
+  let end = 0;
+  while (start + end < shorter && old.at(-1 - end) === text.at(-1 - end)) end += 1;
+  node.replaceData(start, old.length - start - end, text.slice(start, text.length - end));
 }
 
 // Makes the children of a description list from pairs of a name and a value.
@@ -152,8 +196,11 @@ export function withCommands(text) {
 export function table(columns, rows, empty) {
   if (rows.length === 0) return element("p", "quiet", ...withCommands(empty));
   const head = element("tr", "", ...columns.map(([heading, name]) => element("th", name, heading)));
-  const body = rows.map((row) =>
-    element("tr", "", ...columns.map(([, name, cell]) => element("td", name, cell(row)))),
-  );
+  // On a phone, the cells of a wide table stand below each other, each with its heading.
+  const labelled = (made, heading) => {
+    made.dataset.heading = heading;
+    return made;
+  };
+  const body = rows.map((row) => element("tr", "", ...columns.map(([heading, name, cell]) => labelled(element("td", name, cell(row)), heading))));
   return element("table", "", element("thead", "", head), element("tbody", "", ...body));
 }

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quoit_sandbox::{LIMIT, find_program, not_tested, until};
+use quoit_sandbox::{LIMIT, find_program, not_tested, until, until_async};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -23,6 +23,8 @@ pub(crate) struct Browser {
     session: Option<String>,
     /// Errors of scripts and of the browser.
     pub(crate) errors: Vec<String>,
+    /// How often a page has been loaded.
+    pub(crate) loads: u32,
     process: Child,
     _profile: TempDir,
 }
@@ -75,6 +77,7 @@ impl Browser {
             calls: 0,
             session: None,
             errors: Vec::new(),
+            loads: 0,
             process,
             _profile: profile,
         };
@@ -123,6 +126,15 @@ impl Browser {
             let text = self.value("document.body.innerText").await;
             panic!("{expression} never came true; {:?}; the page says:\n{text}", self.errors);
         }
+    }
+
+    /// Waits until `loads` is not 0. An expression cannot wait for that, because it ends with its page.
+    pub(crate) async fn wait_for_load(&mut self) {
+        until_async("the page is loaded", async || {
+            self.call("Page.enable", json!({})).await;
+            self.loads > 0
+        })
+        .await;
     }
 
     /// Clicks the middle of the element that a selector finds.
@@ -196,6 +208,7 @@ impl Browser {
                 assert!(message["error"].is_null(), "{method}: {message}");
                 return message["result"].take();
             }
+            self.loads += u32::from(message["method"] == "Page.loadEventFired");
             let is_error = message["method"] == "Runtime.exceptionThrown"
                 || (message["method"] == "Log.entryAdded"
                     && message["params"]["entry"]["level"] == "error");

@@ -1,5 +1,7 @@
 //! The web page: the document that it shows, and the page in a browser.
 
+mod lists;
+mod roles;
 mod tables;
 
 use std::path::PathBuf;
@@ -151,6 +153,7 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     assert_eq!(page.errors, [""; 0]);
 
     shows_thirty_nodes(&mut page).await;
+    keeps_a_selected_command(&mut page).await;
     page.value("void (window.fetch = window.realFetch)").await;
     page.wait_for("document.querySelectorAll('.node').length === 3").await;
     page.wait_for("document.querySelector('#details').hidden").await;
@@ -179,6 +182,51 @@ async fn a_browser_shows_the_ring_node_details_and_problems() {
     page.wait_for(&format!("!window.isOld && {is_marked}")).await;
     assert_eq!(page.errors, [""; 0]);
     nodes.stop();
+}
+
+#[tokio::test]
+async fn the_badge_is_not_green_while_the_own_node_is_away() {
+    let Some(program) = browser::installed("the badge") else { return };
+    let nodes = cluster().nodes(1).start();
+    let mut page = Browser::open(program).await;
+    page.go(&format!("http://{}/", nodes.http_address(0))).await;
+    page.wait_for("document.querySelector('#verdict.good')").await;
+    nodes.kill("n1");
+    page.wait_for("document.querySelector('#live[data-state=lost]')").await;
+    // A click shows the last state again.
+    page.click(".node").await;
+    assert_eq!(texts(&mut page, "#verdict:not(.good)").await, ["? state unknown"]);
+    let _n1 = nodes.serve("n1");
+    page.wait_for("document.querySelector('#verdict.good')").await;
+}
+
+/// Selects a command in a problem whose text changes with each answer, and before which other problems come and go.
+async fn keeps_a_selected_command(page: &mut Browser) {
+    page.value(
+        "{ const thirty = window.fetch; window.answers = 0; window.fetch = async (...request) => { \
+           const overview = await (await thirty(...request)).json(); answers += 1; \
+           const passing = answers % 2 ? [{ nodes: [], what: 'passing', remedy: null }] : []; \
+           const lasting = { nodes: ['n7'], what: `down for ${answers} s`, remedy: `wait ${answers} s, or run \\`quoit remove n7\\`` }; \
+           return Response.json({ ...overview, problems: [...passing, lasting] }); }; }",
+    )
+    .await;
+    page.wait_for("document.querySelector('.problem code')").await;
+    page.value(
+        "getSelection().selectAllChildren(document.querySelector('.problem code')); answers = 10",
+    )
+    .await;
+    page.wait_for("/down for 1[3-9] s/.test(document.querySelector('#problems').textContent)")
+        .await;
+    assert_eq!(page.value("getSelection().toString()").await, "quoit remove n7");
+}
+
+/// The ids of the visible boxes whose table is wider than they are.
+async fn cut_off_tables(page: &mut Browser) -> Value {
+    page.value(
+        "[...document.querySelectorAll('.scroll')] \
+         .filter((box) => box.checkVisibility() && box.scrollWidth > box.clientWidth).map((box) => box.id)",
+    )
+    .await
 }
 
 /// Checks the page with the cluster that `thirty.js` describes.
@@ -224,7 +272,10 @@ async fn shows_thirty_nodes(page: &mut Browser) {
     );
     assert_eq!(texts(page, "#problems summary").await, ["3 more problems"]);
     assert_eq!(texts(page, "main img, h3 b, h4 i, #tracked i").await, [""; 0]);
-    for width in [390, 940, 1200] {
+    page.resize(360, 800).await;
+    assert_eq!(cut_off_tables(page).await, serde_json::json!([]));
+    save_screenshot(page.screenshot().await, "page-360.png");
+    for width in [360, 390, 940, 1200] {
         page.resize(width, 900).await;
         assert_eq!(page.value("document.documentElement.scrollWidth").await, width);
         let overflows = "[...document.querySelectorAll('.node, .rack')] \

@@ -14,7 +14,7 @@ use crate::http::{Http, Up};
 const NOTE_REQUESTS: &str = "{ const real = fetch; window.sent = []; window.fetch = (address, options) => \
     { sent.push(`${options.method} ${address}`); return real(address, options); }; }";
 /// The keys in a list of items.
-const KEYS: &str = "#items td:first-child a";
+pub(super) const KEYS: &str = "#items td:first-child a";
 
 #[tokio::test]
 async fn a_browser_pages_through_a_table_and_shows_siblings_as_text() {
@@ -216,6 +216,10 @@ async fn shows_a_table_with_a_schema(nodes: &Up, page: &mut Browser) {
     wait_for_text(page, "#indexes", "by-shop\tactive").await;
     let index = texts(page, "#indexes td").await;
     assert_eq!(index[2..6], ["global", "shop:S", "\u{2013}", "keys"]);
+    page.resize(360, 800).await;
+    assert_eq!(super::cut_off_tables(page).await, json!([]));
+    save_screenshot(page.screenshot().await, "table-360.png");
+    page.resize(1280, 900).await;
 
     find(page, "/+8=").await;
     wait_for_text(page, "#items-heading", "/+8=").await;
@@ -280,9 +284,9 @@ async fn a_browser_shows_only_the_items_that_the_role_may_read() {
     wait_for_fact(&mut page, "Lag", "needs a role for the whole cluster").await;
     page.value(NOTE_REQUESTS).await;
     page.click("#table-page [href='#']").await;
-    wait_for_text(&mut page, "#catalog", "carts").await;
-    assert_eq!(texts(&mut page, "#catalog a").await, ["wages", "carts"]);
-    page.click("#catalog a[href$=carts]").await;
+    wait_for_text(&mut page, "#catalog", "wages").await;
+    assert_eq!(texts(&mut page, "#catalog a").await, ["wages"]);
+    go_to(&mut page, "table=carts").await;
     wait_for_items(&mut page, "clerk may not read table carts").await;
     assert_eq!(page.value("document.body.textContent.includes('private')").await, false);
     // Each refusal is a line in the audit log.
@@ -318,12 +322,12 @@ async fn a_browser_shows_the_definition_but_no_items_if_the_node_serves_no_data(
 }
 
 /// Writes a value without a context. The path begins with the name of the table.
-async fn put(nodes: &Up, path: &str, value: &[u8]) {
+pub(super) async fn put(nodes: &Up, path: &str, value: &[u8]) {
     let answer = nodes.ask("PUT", &format!("/v1/tables/{path}"), &[], value).await;
     assert!(answer.status < 300, "{answer:?}");
 }
 
-async fn go_to(page: &mut Browser, fragment: &str) {
+pub(super) async fn go_to(page: &mut Browser, fragment: &str) {
     page.value(&format!("location.hash = {fragment:?}")).await;
 }
 
@@ -332,21 +336,21 @@ async fn find(page: &mut Browser, key: &str) {
     page.press_enter().await;
 }
 
-async fn enter_token(page: &mut Browser, token: &str) {
+pub(super) async fn enter_token(page: &mut Browser, token: &str) {
     wait_for_text(page, "#token-form", "Enter a token").await;
     page.type_in("#token", token).await;
     page.press_enter().await;
 }
 
 /// Waits until an element is visible, and shows a text.
-async fn wait_for_text(page: &mut Browser, selector: &str, text: &str) {
+pub(super) async fn wait_for_text(page: &mut Browser, selector: &str, text: &str) {
     let is_shown =
         format!("(it) => it.checkVisibility() && it.innerText.includes({})", json!(text));
     page.wait_for(&format!("[...document.querySelectorAll({selector:?})].some({is_shown})")).await;
 }
 
 /// Waits until all items are read, and have a text.
-async fn wait_for_items(page: &mut Browser, text: &str) {
+pub(super) async fn wait_for_items(page: &mut Browser, text: &str) {
     wait_for_text(page, "#items[aria-busy=false]", text).await;
 }
 
@@ -364,7 +368,7 @@ async fn assert_fits_a_phone(page: &mut Browser, screenshot: &str) {
 
 /// Checks that no script has failed or broken the content security policy. The browser also reports each status from 400 on.
 #[track_caller]
-fn assert_no_script_failed(page: &Browser) {
+pub(super) fn assert_no_script_failed(page: &Browser) {
     let mut errors = page.errors.iter();
     assert_eq!(errors.find(|error| !error.contains("responded with a status of 4")), None);
 }

@@ -30,6 +30,7 @@
       { table: "orders", lag_ms: 125_000, sweep_permille: 425, feed: { phase: "active" }, indexes, bytes_estimate: 3_072 },
       { table: "long".repeat(16), lag_ms: null, sweep_permille: null, feed: null, indexes, bytes_estimate: null },
     ];
+    overview.hints = [{ for: "n7", as: "data", kept_by: "n12", keys: 12_345, bytes: 3_072, keys_per_second: 0, oldest_ms: 125_000 }];
     return Response.json(overview);
   };
 }
