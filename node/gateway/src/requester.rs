@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use quoit_client::{Client, Profile, TableSize, TraceId};
-use quoit_protocol::rights::Need;
+use quoit_client::{Client, Profile, TableError, TableSize, TraceId};
+use quoit_protocol::rights::{Need, Role};
 use quoit_protocol::share::Tenant;
 use quoit_ring::TableId;
 use tokio::time::Instant;
@@ -114,7 +114,13 @@ impl Requester {
     }
 
     async fn table(&self, name: &str, timeout: Duration) -> Result<Target, Refusal> {
-        let mut target = self.0.gateway.0.cluster.table(name, timeout).await?;
+        let mut target =
+            self.0.gateway.0.cluster.table(name, timeout).await.map_err(|mut refusal| {
+                if let Refusal::Table(TableError::Unknown { known, .. }) = &mut refusal {
+                    known.retain(|name| self.sees_table(name));
+                }
+                refusal
+            })?;
         let definition = target.table.definition();
         let limited = definition.quota.rate_max.map(|_| definition.id);
         self.0.first.get_or_init(|| definition.id);
@@ -190,6 +196,11 @@ impl Requester {
     /// Whether the client has a right, for lists that leave out what it may not see. Nothing is noted in the audit log.
     pub fn has_right(&self, need: Need<'_>) -> bool {
         self.judgement().rights.refuse(need).is_none()
+    }
+
+    /// Whether the client may know that a table exists, and see its definition. The gateway's own client sees all tables.
+    pub fn sees_table(&self, name: &str) -> bool {
+        self.judgement().rights.role_in(name) > Role::None
     }
 
     /// Like [`Requester::check`], with the name that the action has in the audit log.

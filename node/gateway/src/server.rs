@@ -394,6 +394,8 @@ async fn serve_requests(
         .timer(TokioTimer::new())
         .header_read_timeout(settings.idle)
         .max_buf_size(HEAD_BYTES_MAX)
+        // One read may fill more than the buffer, so the buffer alone does not limit the head.
+        .max_header_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
         .serve_connection(TokioIo::new(stream), service);
     // A client that disconnects is an error too, and no reason for a warning.

@@ -150,7 +150,7 @@ pub(crate) fn definition_json(table: &TableDefinition) -> Json {
     json!(TableJson::of(table))
 }
 
-/// Answers `GET /v1/tables`, from the newest cluster record.
+/// Answers `GET /v1/tables` with the tables in which the client has a role, from the newest cluster record.
 pub(crate) async fn list(
     requester: &Requester,
     request: Request<Incoming>,
@@ -158,7 +158,9 @@ pub(crate) async fn list(
     let with_size = Query::parse(request.uri().query(), &["size"])?.wants_size()?;
     let client = requester.client(Need::Connect, TIMEOUT).await?;
     let record = client.refresh_record().await?;
-    let tables = shown(requester, &client, &record.tables, with_size).await;
+    let seen = record.tables.iter().filter(|table| requester.sees_table(&table.name));
+    let seen: Vec<TableDefinition> = seen.cloned().collect();
+    let tables = shown(requester, &client, &seen, with_size).await;
     Ok(response::json(StatusCode::OK, &json!({ "tables": tables })))
 }
 
