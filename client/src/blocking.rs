@@ -299,9 +299,11 @@ impl Table {
     ///
     /// ```
     /// # quoit_sandbox::with_blocking(|client| {
-    /// use quoit_client::ConditionError;
+    /// use quoit_client::{ConditionError, ConflictPolicy, TableOptions};
     ///
-    /// let names = client.table("carts")?;
+    /// let options = TableOptions { replication: 1, policy: ConflictPolicy::Register, ..TableOptions::default() };
+    /// client.create_table("registers", options)?;
+    /// let names = client.table("registers")?;
     /// names.put_if_absent("alice", "account 17")?;
     /// let late = names.put_if_absent("alice", "account 18");
     /// assert!(matches!(late, Err(ConditionError::NotMet(_))));
@@ -322,9 +324,11 @@ impl Table {
     ///
     /// ```
     /// # quoit_sandbox::with_blocking(|client| {
-    /// use quoit_client::ConditionError;
+    /// use quoit_client::{ConditionError, ConflictPolicy, TableOptions};
     ///
-    /// let carts = client.table("carts")?;
+    /// let options = TableOptions { replication: 1, policy: ConflictPolicy::Register, ..TableOptions::default() };
+    /// client.create_table("registers", options)?;
+    /// let carts = client.table("registers")?;
     /// let empty = carts.get("alice")?.context;
     /// carts.put_if_context("alice", "3 apples", &empty)?;
     /// let late = carts.put_if_context("alice", "3 pears", &empty);

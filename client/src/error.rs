@@ -267,6 +267,19 @@ pub enum WriteError {
         /// The node's explanation, as text for people.
         message: String,
     },
+    /// Not done: the write has the context of a read, but would replace values that this context does not cover.
+    /// Use a `siblings` table, a conditional write in a `register` table, or [`Context::none`](crate::Context::none).
+    #[error(
+        "not written: the table {table} has the policy {policy}, in which a write replaces any value, whatever its \
+         context is; {}",
+        keeper_of_contexts(*policy)
+    )]
+    Context {
+        /// Name of the table.
+        table: String,
+        /// `latest` or `register`.
+        policy: quoit_ring::ConflictPolicy,
+    },
     /// Not done: this client's role does not allow the write. Ask the operator of the cluster for another role.
     #[error("not written: {message}")]
     Forbidden {
@@ -372,6 +385,17 @@ impl WriteError {
                 Self::Unknown { acknowledged, required, trail }
             }
         }
+    }
+}
+
+/// Says what protects values that a writer has not read, for a table whose policy ignores contexts.
+fn keeper_of_contexts(policy: quoit_ring::ConflictPolicy) -> &'static str {
+    if policy == quoit_ring::ConflictPolicy::Register {
+        "to write only if nothing has changed, make it a condition (--if-context, put_if_context; by HTTP, the ETag \
+         in the header If-Match, or if_context in a batch)"
+    } else {
+        "leave the context out, or create a table with the policy siblings, which replaces exactly what was read, or \
+         with the policy register, which has conditions"
     }
 }
 

@@ -51,8 +51,8 @@
 //! | store files of any size | [`Client::bucket`]; see [`objects`] |
 //! | follow all changes | [`Table::watch`] and the module [`feed`] |
 //! | find items by a field of their values | [`Table::index`]; see [`index`] |
-//! | change a value | [`Table::update`], which sees all siblings; [`Table::put_if_absent`] and [`put_if_context`](Table::put_if_context), whose documentation says what they promise |
-//! | lock, count and reserve | `register` tables: [`Table::put_if_value`], [`add`](Table::add), [`delete_if_value`](Table::delete_if_value); [`Table`] says when to choose them |
+//! | change a value | [`Table::update`], which sees all siblings |
+//! | lock, count and reserve | `register` tables: [`Table::put_if_absent`], [`put_if_value`](Table::put_if_value), [`put_if_context`](Table::put_if_context), [`add`](Table::add), [`delete_if_value`](Table::delete_if_value); [`Table`] says when to choose them |
 //! | change or read several keys at one moment | [`Client::transaction`], [`read_together`](Client::read_together), [`update_together`](Client::update_together); see [`transaction`] |
 //! | share tables with DynamoDB programs | [`Client::create_table_with_schema`], [`Table::edit`] with the conditions and updates of [`items`] |
 //! | store your own types | [`TypedTable`] with MessagePack or JSON; a [`Resolver`] merges siblings into one value: [`LastWriter`], [`Max`], [`Union`], or a closure |

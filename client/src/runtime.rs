@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, select};
 use quoit_objects::Tuning;
 pub use quoit_protocol::Backoff;
-use quoit_protocol::condition::TRACE_MS_MIN;
 pub use quoit_session::Instant;
 use tokio::sync::oneshot;
 
@@ -34,11 +33,6 @@ pub trait Runtime: Debug + Send + Sync {
     /// The sizes and periods of a table's protocols. A simulated run is too short for the real ones.
     fn tuning(&self, table: &quoit_ring::Table, limits: &Limits) -> Tuning {
         Tuning::of(table, limits)
-    }
-
-    /// How long the nodes keep the traces of a deleted value at least, in milliseconds.
-    fn trace_ms(&self) -> u64 {
-        TRACE_MS_MIN
     }
 }
 

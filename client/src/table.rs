@@ -41,6 +41,9 @@ use crate::{ChangeId, Context, IntoKey, KeyPart, Profile, ReadError, Service};
 /// | `siblings` | All stay, until a client that has read them replaces them. | values that can be merged: shopping carts, sets | [`update`](Table::update) |
 /// | `register` | They are done one after the other. | values that depend on earlier ones: locks, counters, unique names, seats | [`add`](Table::add), [`put_if_absent`](Table::put_if_absent), [`put_if_value`](Table::put_if_value), [`update`](Table::update) |
 ///
+/// Only a `siblings` table takes the [`Context`] of a read in a plain write, and only a `register` table takes
+/// conditions. Other tables could not keep them, and refuse such writes.
+///
 /// Reads and writes of single keys in a `register` table are linearizable. They always need a majority of the key's
 /// replicas. Tables with the other policies also serve requests at lower [`Level`]s.
 ///
@@ -111,7 +114,8 @@ pub struct Reading {
     /// The live values: none if the key is absent, several if concurrent writers did not know of each other (in a
     /// `siblings` table).
     pub siblings: Vec<Value>,
-    /// Covers everything that was read. Pass it to the write that replaces it.
+    /// Covers everything that was read. Pass it to the write that replaces it, or, in a `register` table, to
+    /// [`Table::put_if_context`].
     pub context: Context,
     /// Number of replicas that answered.
     pub answered: u8,
@@ -140,7 +144,7 @@ impl Reading {
     fn new(got: Got, service: Service) -> Self {
         Self {
             siblings: got.siblings.into_iter().map(Value::from).collect(),
-            context: Context::new(got.context, got.time),
+            context: Context::from_bytes(got.context),
             answered: got.answered,
             repaired: got.repaired,
             service,
@@ -201,7 +205,7 @@ impl Written {
     pub(crate) fn new(written: quoit_protocol::Written, service: Service) -> Self {
         let (actor, time) = written.dot;
         Self {
-            context: Context::new(written.context, written.time),
+            context: Context::from_bytes(written.context),
             dot: Dot { actor, time },
             acknowledged: written.acknowledged,
             service,

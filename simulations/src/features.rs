@@ -94,8 +94,6 @@ features! {
     Scans = 40,
     /// Clients read in sessions.
     Sessions = 20,
-    /// Clients make conditional puts in a `siblings` table.
-    Conditions = 12,
     /// Clients write out-of-line values.
     LargeValues = 20,
     /// Processes crash and pause.

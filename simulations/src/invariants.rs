@@ -192,7 +192,7 @@ impl Checks {
             (16, "no acknowledgement after a failed fsync", &self.fsyncs.verdict),
             (17, "every queue and version vector keeps its bound", &self.bounds.verdict),
             (18, "a replica that lost data counts only after its refill", &self.losses.verdict),
-            (20, "of rival conditional puts, at most one is told that it held", &self.conditions),
+            (20, "a condition on a context holds only for an unchanged key", &self.conditions),
             (21, "a value expires at its time", &self.expiry),
             (22, "a table disappears only by a drop that meant this table", &self.tables.verdict),
             (23, "settled time advances while all nodes are available", &self.settling),

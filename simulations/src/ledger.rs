@@ -101,8 +101,6 @@ pub(crate) struct LastContext {
     pub(crate) context: Bytes,
     covers: Vec<u32>,
     pub(crate) at_us: u64,
-    /// The hybrid time of the answer that contained the context.
-    pub(crate) time: HybridTime,
 }
 
 /// The history of one key.
@@ -127,8 +125,6 @@ struct History {
     counts: BTreeMap<u32, u32>,
     acknowledged: Vec<u32>,
     sessions: BTreeMap<u32, Session>,
-    /// Conditional puts whose clients were told that the condition held.
-    held: Vec<conditions::HeldCondition>,
 }
 
 impl History {
@@ -373,8 +369,7 @@ impl Ledger {
         } else {
             vec![operation.id]
         };
-        let (context, time) = (written.context.clone(), written.time);
-        let given = LastContext { context, covers, at_us: now, time };
+        let given = LastContext { context: written.context.clone(), covers, at_us: now };
         history.contexts.insert(operation.client, given);
         let session = history.sessions.entry(operation.client).or_default();
         session.known.insert(operation.id);

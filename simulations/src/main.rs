@@ -112,7 +112,7 @@ struct Selection {
     /// The profile of the runs.
     #[arg(long, value_enum, default_value_t = ProfileName::Wide)]
     profile: ProfileName,
-    /// Play only runs of this special kind, such as conditions or long-values.
+    /// Play only runs of this special kind, such as registers or long-values.
     #[arg(long = "kind", value_parser = kind_of, conflicts_with = "profile")]
     only: Option<plan::Kind>,
     /// Length of an endurance run, in virtual minutes.

@@ -73,9 +73,6 @@ pub struct Schedule {
     pub changes: Vec<PlannedChange>,
     /// Changes of the cluster's members.
     pub membership: Membership,
-    /// Levels of conditional puts: client `i` uses `handles[i % handles.len()]`. If the list is
-    /// empty, all clients use the levels of the table.
-    pub handles: Vec<Handle>,
     /// Time from the start of the world to the end of the digests' current time bucket, in
     /// milliseconds. Floors rise to the ends of buckets only, so this decides when the first
     /// deletions can be garbage-collected.
@@ -175,15 +172,6 @@ pub struct Bounds {
     pub register_early_ms: Option<u64>,
     /// Whether the run ends with a quiet period, in which requests must succeed.
     pub judges_quiet_period: bool,
-}
-
-/// Read and write level of a client's table handle.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Handle {
-    /// R.
-    pub read: u8,
-    /// W.
-    pub write: u8,
 }
 
 /// A planned change of a table.

@@ -41,9 +41,9 @@ pub enum Action {
     ReplaceLarge(u32),
     /// Writes a value with this time to live, in milliseconds.
     PutFor(u32),
-    /// Writes on the condition that the key has no value. Exact in a `register` table.
+    /// Writes on the condition that the key has no value. Only in a `register` table.
     PutIfAbsent,
-    /// Writes on the condition that the key has not changed since the last context. Exact in a `register` table.
+    /// Writes on the condition that the key has not changed since the last context. Only in a `register` table.
     PutIf,
     /// Deletes with the last context.
     Delete,

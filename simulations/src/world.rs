@@ -12,7 +12,7 @@
 //! - `watcher`: hands each report of the cluster to the files below;
 //! - `history`, `processes`: what each machine has been through, and the starts and ends of its node;
 //! - `storage`, `responses`: what the checkers see of the storage thread, and of requests and answers;
-//! - `load`, `requests`, `conditions`, `changes`, `tables`: operations, conditional puts, changes of
+//! - `load`, `requests`, `changes`, `tables`: operations, changes of
 //!   keys in `register` tables, and changes of tables;
 //! - `items`: the table with a schema, its SDKs and gateways;
 //! - `tracking`: feeds and indexes, their watchers and queries;
@@ -40,7 +40,6 @@
 mod access;
 mod bursts;
 mod changes;
-mod conditions;
 mod copies;
 mod datacenters;
 mod directories;
@@ -135,8 +134,6 @@ pub(crate) struct World {
     programs: programs::Programs,
     /// The decided states of `register` tables. Only runs with feeds, indexes or transactions follow them.
     decisions: Decisions,
-    /// Conditional puts in progress, by operation number.
-    conditions: BTreeMap<u32, conditions::Condition>,
     /// Changes of keys in `register` tables without a result, by operation number.
     key_changes: BTreeMap<u32, changes::KeyChange>,
     /// Start of the load: planned times count from here.
@@ -191,7 +188,6 @@ impl World {
             jobs: Default::default(),
             programs: Default::default(),
             decisions: Decisions::default(),
-            conditions: BTreeMap::new(),
             key_changes: BTreeMap::new(),
             begun_us: 0,
             unanswered_hand_overs: hints::UnansweredHandOvers::new(),

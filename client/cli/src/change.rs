@@ -1,7 +1,7 @@
 //! Changes that depend on what a key holds: `quoit add`, and `quoit put` and `quoit delete` with a condition.
 //!
 //! A `register` table checks a condition exactly: the node that coordinates the key checks it and writes the key in one
-//! step. A `siblings` table has a weaker promise (see [`Table::put_if_absent`]), and no additions.
+//! step. The library refuses conditions and additions in other tables.
 
 use std::ffi::OsString;
 
@@ -244,7 +244,7 @@ pub(crate) fn shown(bytes: &[u8], what: &str) -> String {
 #[cfg(test)]
 mod tests {
     use quoit_admin::sample::reading;
-    use quoit_client::{ReadError, WriteError};
+    use quoit_client::WriteError;
     use serde_json::json;
 
     use super::*;
@@ -287,7 +287,7 @@ mod tests {
         let id = digits.parse().expect("it has 48 hexadecimal digits");
         let unknown = ConditionError::Unknown { id, error: WriteError::Closed };
         assert_eq!(Json::from(unknown_json(&unknown)), json!({"done": null, "change_id": digits}));
-        let unconfirmed = ConditionError::Unconfirmed(ReadError::Closed);
-        assert_eq!(Json::from(unknown_json(&unconfirmed)), json!({"done": null}));
+        let forgotten = ConditionError::Write(WriteError::Closed);
+        assert_eq!(Json::from(unknown_json(&forgotten)), json!({"done": null}));
     }
 }

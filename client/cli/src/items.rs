@@ -1,6 +1,7 @@
 //! `quoit put`, `get`, `delete` and `scan`: write, read and delete single items, and list the items of a key.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
@@ -23,14 +24,16 @@ use crate::output::{Output, json_line, note};
 use crate::trace::{self, TraceArguments};
 use crate::{keys, partition, tables};
 
+/// Maximum length of an item's text, in bytes. The text may be much longer than the stored item.
+const ITEM_TEXT_BYTES_MAX: u64 = 16 << 20;
+
 /// Write a value.
 ///
 /// In a table with the policy `siblings`, put reads the key first and replaces what it has read, unless you use
 /// --context or --blind.
 ///
 /// With --if-absent, --if-value or --if-context, put writes only if the condition is true. Otherwise the exit code
-/// is 1. Of several writers that want to replace the same state, at most one succeeds. Only in a table with the
-/// policy `register` is this a compare-and-set: with `siblings`, the value of a writer that fails may stay.
+/// is 1. These options need a table with the policy `register`.
 ///
 /// In a table with a schema, the value is an item in DynamoDB JSON, such as '{"city": {"S": "Oslo"}}'. It may leave out
 /// its key attributes. `quoit edit` has conditions on attributes.
@@ -129,7 +132,8 @@ pub struct ScanArguments {
 /// Options that determine which versions a write replaces.
 #[derive(Debug, Args)]
 struct ReplacedArguments {
-    /// Replace exactly what a read has returned. `quoit get --json` shows the context.
+    /// Replace exactly what a read has returned. `quoit get --json` shows the context. Needs a table with the policy
+    /// `siblings`.
     #[arg(long, value_name = "TEXT")]
     context: Option<Context>,
     /// Do not read first: in a `siblings` table, existing values are kept beside the new one.
@@ -148,17 +152,10 @@ impl ReplacedArguments {
     ) -> Result<Context, CommandError> {
         let policy = table.definition().options.policy;
         if let Some(context) = &self.context {
-            if policy == ConflictPolicy::Register && !context.is_none() {
-                return Err(CommandError::BadInput(format!(
-                    "not written: the table {} has the policy register, in which a write replaces any value, whatever \
-                     its context is; --if-context writes only if nothing has changed",
-                    table.name()
-                )));
-            }
             return Ok(context.clone());
         }
         let reads_first = match policy {
-            // The newest write wins in such a table, whatever its context.
+            // A write replaces any value in such a table.
             ConflictPolicy::Latest | ConflictPolicy::Register => false,
             ConflictPolicy::Siblings => !self.blind,
         };
@@ -180,14 +177,17 @@ pub(crate) async fn put(
     arguments: &PutArguments,
     output: Output,
 ) -> Result<(), CommandError> {
-    let value = read_value(arguments)?;
     let trace = arguments.trace.id();
     let table =
         change::table(client, &arguments.key.table, arguments.condition.repeats, output).await?;
     let notation = Notation::of(table.definition());
     notation.check_ttl(arguments.ttl.is_some())?;
     let key = arguments.key.to_key(&notation)?;
-    let value = notation.stored_value(&key, value)?;
+    let bytes_max = match notation.schema() {
+        Some(_) => ITEM_TEXT_BYTES_MAX,
+        None => client.limits().value_bytes_max.into(),
+    };
+    let value = notation.stored_value(&key, read_value(arguments, bytes_max)?)?;
     let mut table = arguments.levels.apply(table);
     table = trace::apply(table, trace);
     let ttl_ms = arguments.ttl.map(TimeToLive::as_millis);
@@ -206,28 +206,45 @@ pub(crate) async fn put(
     report_written("written", &written, trace, output)
 }
 
-fn read_value(arguments: &PutArguments) -> Result<Bytes, CommandError> {
+fn read_value(arguments: &PutArguments, bytes_max: u64) -> Result<Bytes, CommandError> {
     if let Some(path) = &arguments.file {
-        return std::fs::read(path).map(Bytes::from).map_err(|error| {
-            let path = path.display();
-            CommandError::BadInput(format!("{path} cannot be read: {error}; nothing was written"))
-        });
+        return read_up_to(File::open(path), &path.display().to_string(), bytes_max);
     }
     match &arguments.value {
         Some(value) if value != "-" => Ok(to_bytes(value.clone())),
-        _ => read_standard_input(),
+        _ => read_standard_input_up_to(bytes_max),
     }
 }
 
-/// Reads a value from standard input.
+/// Reads the text of an item from standard input.
 pub(crate) fn read_standard_input() -> Result<Bytes, CommandError> {
+    read_standard_input_up_to(ITEM_TEXT_BYTES_MAX)
+}
+
+fn read_standard_input_up_to(bytes_max: u64) -> Result<Bytes, CommandError> {
     if io::stdin().is_terminal() {
         note("type the value; Ctrl-D at the start of a line ends it");
     }
+    read_up_to(Ok(io::stdin().lock()), "standard input", bytes_max)
+}
+
+/// Reads a value, and stops as soon as it is too long. `name` says where the input comes from.
+fn read_up_to(
+    input: io::Result<impl Read>,
+    name: &str,
+    bytes_max: u64,
+) -> Result<Bytes, CommandError> {
     let mut value = Vec::new();
-    io::stdin().lock().read_to_end(&mut value).map_err(|error| {
-        CommandError::BadInput(format!("standard input cannot be read: {error}"))
+    input.and_then(|input| input.take(bytes_max + 1).read_to_end(&mut value)).map_err(|error| {
+        CommandError::BadInput(format!("{name} cannot be read: {error}; nothing was written"))
     })?;
+    if value.len() as u64 > bytes_max {
+        return Err(CommandError::BadInput(format!(
+            "not written: {name} has more than the {bytes_max} bytes that a value may have; `{} cp` stores \
+             larger files in a bucket",
+            command::client()
+        )));
+    }
     Ok(value.into())
 }
 

@@ -7,7 +7,6 @@ pub mod backup;
 pub mod change;
 mod class;
 mod client_message;
-pub mod condition;
 pub mod decoding;
 pub mod disks;
 pub mod edit;

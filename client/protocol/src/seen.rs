@@ -11,8 +11,9 @@ use bytes::{Buf, BufMut, BytesMut};
 use quoit_ring::HybridTime;
 use serde::{Deserialize, Serialize};
 
-use crate::condition::TRACE_MS_BITS;
-
+/// Length of the intervals at whose ends nodes garbage-collect traces of deleted values: 2 to the power of this, in
+/// milliseconds.
+pub const TRACE_MS_BITS: u32 = 20;
 const FORMAT: u8 = 1;
 const FORMAT_BASE: u8 = 2;
 /// Length of the hash at the end of a context.

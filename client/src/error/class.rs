@@ -34,6 +34,7 @@ classes! {
         Self::Timeout { .. } | Self::Unreachable { .. } | Self::Unavailable { .. } => Cause::Unavailable.not_done(),
         Self::Forbidden { .. } => Cause::Forbidden.not_done(),
         Self::Refused { code, message, .. } => Cause::of_refusal(*code, message).not_done(),
+        Self::Context { .. } => Cause::Invalid.not_done(),
         Self::TooManySiblings { .. } => Cause::Conflict.not_done(),
         Self::Unknown { .. } => Class::UNKNOWN,
         Self::Closed => Cause::Closed.unknown(),

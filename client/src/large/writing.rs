@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::manifest::{Manifest, UploadId};
 use super::{LargeReading, LargeValues, PART_BYTES, WINDOW};
 use crate::table::write::BegunWrite;
-use crate::{Context, IntoKey, Key, WriteError, Written};
+use crate::{ConflictPolicy, Context, IntoKey, Key, WriteError, Written};
 
 /// Why a large value was not written, or is not known to be written.
 ///
@@ -57,10 +57,10 @@ impl LargeWriteError {
 }
 
 impl LargeValues {
-    /// Writes a value from `input`, with at most 2 MiB of it in memory. The value replaces those in `over`, whose
-    /// parts are then deleted. Without `over`, a `siblings` table keeps existing values as siblings. A `latest`
-    /// table replaces them, but their parts remain until the next [`LargeValues::sweep`]. If the write fails, its
-    /// parts are deleted again.
+    /// Writes a value from `input`, with at most 2 MiB of it in memory. In a `siblings` table, the value replaces those
+    /// in `over`, and without `over` it is a further sibling. Other tables refuse `over`, as [`Table::put`](crate::Table::put)
+    /// refuses a context: there the value replaces any other. The parts of the replaced values are deleted, and so are
+    /// those of a write that fails.
     ///
     /// ```
     /// # quoit_sandbox::with_large_values(async |films| {
@@ -77,6 +77,8 @@ impl LargeValues {
         over: Option<&LargeReading>,
     ) -> Result<Written, LargeWriteError> {
         let key = key.into_key();
+        let context = over.map_or_else(Context::none, |over| over.context.clone());
+        self.values.check_context(&context).map_err(LargeWriteError::Manifest)?;
         let first = next_part(&mut input).await.map_err(LargeWriteError::Input)?;
         let manifest = if first.len() < PART_BYTES {
             Manifest { length: first.len() as u64, upload: None, inline: first }
@@ -95,10 +97,10 @@ impl LargeValues {
                 }
             }
         };
-        let context = over.map_or_else(Context::none, |over| over.context.clone());
+        let replaced = self.replaced_blindly(&key).await;
         let put = self.values.put(&key, manifest.encode(), &context).await;
         match (&put, manifest.upload) {
-            (Ok(_), _) => self.delete_parts_of(over).await,
+            (Ok(_), _) => self.delete_parts_of(over.or(replaced.as_ref())).await,
             // If the manifest may have been written, its parts must stay.
             (Err(error), Some(upload)) if !error.is_unknown() => {
                 self.delete_parts(upload, manifest.parts()).await;
@@ -108,7 +110,8 @@ impl LargeValues {
         put.map_err(LargeWriteError::Manifest)
     }
 
-    /// Deletes the values of a reading, and their parts.
+    /// Deletes values, and their parts: in a `siblings` table those of `reading`. Other tables take only `None`, and
+    /// delete any value, as [`Table::delete`](crate::Table::delete) does.
     ///
     /// ```
     /// # quoit_sandbox::with_large_values(async |films| {
@@ -118,14 +121,26 @@ impl LargeValues {
     /// assert!(films.get("cats").await?.siblings.is_empty());
     /// # Ok(()) });
     /// ```
-    pub async fn delete(
+    pub async fn delete<'a>(
         &self,
         key: impl IntoKey,
-        reading: &LargeReading,
+        reading: impl Into<Option<&'a LargeReading>>,
     ) -> Result<Written, WriteError> {
-        let deleted = self.values.delete(key, &reading.context).await?;
-        self.delete_parts_of(Some(reading)).await;
+        let (key, reading) = (key.into_key(), reading.into());
+        let context = reading.map_or_else(Context::none, |reading| reading.context.clone());
+        let replaced = self.replaced_blindly(&key).await;
+        let deleted = self.values.delete(key, &context).await?;
+        self.delete_parts_of(reading.or(replaced.as_ref())).await;
         Ok(deleted)
+    }
+
+    /// The value that a write without a context is about to replace. `None` in a `siblings` table, where such a write
+    /// replaces nothing, and if the key cannot be read: then a sweep finds the parts.
+    async fn replaced_blindly(&self, key: &Key) -> Option<LargeReading> {
+        if self.values.definition().options.policy == ConflictPolicy::Siblings {
+            return None;
+        }
+        self.get(key).await.ok()
     }
 
     /// Writes the parts, and returns their total length. `begun` counts the parts that may have been written, also

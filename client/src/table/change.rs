@@ -190,9 +190,7 @@ impl Table {
     /// Changes a key if a condition is true: [`Table::put_if_value`], [`Table::add`] and the similar functions in one,
     /// for programs that get the condition as data.
     ///
-    /// A value without a time to live gets that of this handle. In a `siblings` table, [`KeyAction::Put`] with
-    /// [`KeyCondition::Absent`] or [`KeyCondition::Context`] has the weaker promise of [`Table::put_if_absent`], and
-    /// other changes are refused.
+    /// Only `register` tables support this. A value without a time to live gets that of this handle.
     ///
     /// ```
     /// # quoit_sandbox::with_registers(async |seats| {
@@ -213,28 +211,9 @@ impl Table {
         condition: KeyCondition,
         action: KeyAction,
     ) -> Result<Changed, ConditionError> {
-        let key = key.into_key();
-        if self.is_register() {
-            let repeats = self.take_repeated();
-            let outcome = self.change_register(key, condition, action, repeats).await;
-            return outcome.map_err(ConditionError::from);
-        }
-        let given = match condition {
-            KeyCondition::Absent => None,
-            KeyCondition::Context(context) => Some(Context::from_bytes(context)),
-            KeyCondition::Any | KeyCondition::Present | KeyCondition::Value(_) => {
-                return Err(self.has_no_exact_conditions());
-            }
-        };
-        let KeyAction::Put { value, ttl_ms, .. } = action else {
-            return Err(self.has_no_exact_conditions());
-        };
-        let table = match ttl_ms {
-            Some(ttl_ms) => self.clone().with_expiry(Expiry::AfterMs(ttl_ms)),
-            None => self.clone(),
-        };
-        let written = table.put_if(key, value, given.as_ref()).await?;
-        Ok(Changed { value: None, written })
+        self.check_conditions()?;
+        let repeats = self.take_repeated();
+        Ok(self.change_register(key.into_key(), condition, action, repeats).await?)
     }
 
     /// Returns a handle whose next change repeats an earlier one that has ended with [`ConditionError::Unknown`]. If
@@ -272,18 +251,6 @@ impl Table {
     /// second change under the same id, because they would recognise the first one.
     pub(crate) fn take_repeated(&self) -> Option<ChangeId> {
         self.repeats.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-
-    /// The error of a change that only `register` tables support.
-    pub(crate) fn has_no_exact_conditions(&self) -> ConditionError {
-        let policy = self.definition.options.policy;
-        ConditionError::NotPromised {
-            table: self.name().to_owned(),
-            why: format!(
-                "it has the policy {policy}; create a table with the policy register, which has exact conditions and \
-                 can add"
-            ),
-        }
     }
 
     /// Changes a key of a `register` table. `repeats` is the id of an earlier call, whose outcome is unknown.

@@ -6,9 +6,11 @@ use std::str::FromStr;
 use bytes::Bytes;
 use quoit_protocol::Seen;
 use quoit_protocol::change::KeyCondition;
-use quoit_ring::HybridTime;
 
 /// Covers the values of a reading, so that a write can replace exactly these. Valid only for the key that was read.
+/// Plain writes take a context only in `siblings` tables. In `register` tables it is the condition of
+/// [`put_if_context`](crate::Table::put_if_context).
+///
 /// The contents are opaque. As text, a context is hexadecimal; [`Context::none`] is the empty text.
 ///
 /// ```
@@ -25,8 +27,9 @@ use quoit_ring::HybridTime;
 #[derive(Clone, Default)]
 pub struct Context {
     pub(crate) bytes: Bytes,
-    /// When the cluster created the context; `None` if it was made from text or bytes.
-    pub(crate) made_at: Option<HybridTime>,
+    /// False only for [`Context::none`]. The reading of a key that was never written has no bytes either, but its
+    /// writer expects to replace nothing.
+    pub(crate) is_read: bool,
 }
 
 impl PartialEq for Context {
@@ -38,11 +41,6 @@ impl PartialEq for Context {
 impl Eq for Context {}
 
 impl Context {
-    #[doc(hidden)]
-    pub fn new(bytes: Bytes, made_at: HybridTime) -> Self {
-        Self { bytes, made_at: Some(made_at) }
-    }
-
     /// The context of a writer that has read nothing.
     pub fn none() -> Self {
         Self::default()
@@ -81,7 +79,7 @@ impl Context {
 
     /// Creates a context from bytes of [`Context::as_bytes`]. The cluster refuses other bytes.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Self {
-        Self { bytes: bytes.into(), made_at: None }
+        Self { bytes: bytes.into(), is_read: true }
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::table::BegunGet;
 use crate::table::write::BegunWrite;
-use crate::{Context, IntoKey, ReadError, Reading, Table, WriteError, Written};
+use crate::{Context, IntoKey, Key, ReadError, Reading, Table, WriteError, Written};
 
 /// Maximum number of requests in flight per call.
 const WINDOW: usize = 256;
@@ -47,7 +47,7 @@ impl Table {
 
     /// Writes many keys at once, each through its own coordinator, and each like [`Table::put`]. Returns the
     /// results in the order of the writes. This is no transaction: an error of one write does not affect the
-    /// others, and two writes of the same key may be done in any order.
+    /// others. Writes of the same key are made one after the other.
     ///
     /// ```
     /// # quoit_sandbox::with_table(async |carts| {
@@ -63,16 +63,17 @@ impl Table {
         writes: impl IntoIterator<Item = (K, V, Context)>,
     ) -> Vec<Result<Written, WriteError>> {
         let mut outcomes = Vec::new();
-        let mut under_way: VecDeque<Result<BegunWrite, WriteError>> = VecDeque::new();
+        let mut under_way: VecDeque<(Key, Result<BegunWrite, WriteError>)> = VecDeque::new();
         for (key, value, context) in writes {
-            if under_way.len() >= WINDOW
-                && let Some(first) = under_way.pop_front()
+            let key = key.into_key();
+            while (under_way.len() >= WINDOW || under_way.iter().any(|(other, _)| *other == key))
+                && let Some((_, first)) = under_way.pop_front()
             {
                 outcomes.push(self.end_write(first).await);
             }
-            under_way.push_back(self.begin_write(key.into_key(), Some(value.into()), &context));
+            under_way.push_back((key.clone(), self.begin_write(key, Some(value.into()), &context)));
         }
-        for begun in under_way {
+        for (_, begun) in under_way {
             outcomes.push(self.end_write(begun).await);
         }
         outcomes

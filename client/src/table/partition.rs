@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quoit_ring::ConflictPolicy;
 
-use crate::{Context, Item, KeyPart, ScanRange, Table, WriteError};
+use crate::{Item, KeyPart, ScanRange, Table, WriteError};
 
 /// Maximum number of deletions in flight per call.
 const WINDOW: usize = 64;
@@ -72,8 +72,7 @@ impl Table {
         loop {
             let room = if failure.is_none() { WINDOW - under_way.len() } else { 0 };
             for Item { key, context, .. } in others.by_ref().take(room) {
-                let context = if self.is_register() { Context::none() } else { context };
-                under_way.push_back(self.begin_write(key, None, &context));
+                under_way.push_back(self.begin_write(key, None, &self.replacing(context)));
             }
             let Some(first) = under_way.pop_front() else { return failure.map_or(Ok(()), Err) };
             match self.end_write(first).await {

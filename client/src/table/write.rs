@@ -21,11 +21,12 @@ pub(crate) enum BegunWrite {
 }
 
 impl Table {
-    /// Writes a value that replaces what `context` covers. With [`Context::none`], a write to a `latest` table
-    /// replaces any earlier value, while a write to a `siblings` table replaces nothing: it adds a sibling.
+    /// Writes a value. In a `siblings` table it replaces exactly what `context` covers, so with [`Context::none`] it
+    /// adds a sibling.
     ///
-    /// In a `register` table, the write replaces any earlier value, whatever the context is. To write only if nothing
-    /// has changed, use [`put_if_context`](Self::put_if_context).
+    /// In a `latest` or `register` table, it replaces any earlier value. These tables take only [`Context::none`], and
+    /// refuse other contexts with [`WriteError::Context`]. To write only if nothing has changed, use
+    /// [`put_if_context`](Self::put_if_context) in a `register` table.
     ///
     /// ```
     /// # quoit_sandbox::with_table(async |carts| {
@@ -46,7 +47,8 @@ impl Table {
         self.write(key.into_key(), Some(value.into()), context).await
     }
 
-    /// Deletes what `context` covers. In a `latest` or `register` table, it deletes any earlier value.
+    /// Deletes what `context` covers. A `latest` or `register` table takes only [`Context::none`], and deletes any
+    /// earlier value.
     ///
     /// ```
     /// # quoit_sandbox::with_table(async |carts| {
@@ -90,6 +92,26 @@ impl Table {
         self.write(key, Some(value), &context).await
     }
 
+    /// Refuses a context that a plain write to this table could not keep. Each write does this by itself. Call it to
+    /// refuse a write before its value has been read from somewhere.
+    ///
+    /// # Errors
+    /// [`WriteError::Context`], unless the table keeps siblings or the context is [`Context::none`].
+    pub fn check_context(&self, context: &Context) -> Result<(), WriteError> {
+        match self.definition.options.policy {
+            policy @ (ConflictPolicy::Latest | ConflictPolicy::Register) if context.is_read => {
+                Err(WriteError::Context { table: self.name().to_owned(), policy })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The context for a plain write that replaces all values of a key, which was read with `context`: that context in
+    /// a `siblings` table, and [`Context::none`] in the others, where the write also replaces later values.
+    pub fn replacing(&self, context: Context) -> Context {
+        if self.check_context(&context).is_ok() { context } else { Context::none() }
+    }
+
     pub(crate) async fn write(
         &self,
         key: Key,
@@ -105,6 +127,7 @@ impl Table {
         value: Option<Bytes>,
         context: &Context,
     ) -> Result<BegunWrite, WriteError> {
+        self.check_context(context)?;
         if self.keeps_directory() {
             let task = self.driver.runtime.begin(self.clone().write_ordered(key, value));
             return Ok(BegunWrite::Ordered(task));

@@ -6,7 +6,7 @@ use quoit_protocol::WriteId;
 use quoit_protocol::transaction::{
     Step, StepResult, StepVerdict, Transact, Transacted, TransactionVerdict,
 };
-use quoit_ring::{ClusterRecord, HybridTime, Level, TableId};
+use quoit_ring::{ClusterRecord, Level, TableId};
 use quoit_session::{Answer, Request};
 
 use super::{
@@ -111,16 +111,14 @@ impl Transaction {
     }
 
     fn results(&self, answer: Transacted) -> Result<Option<Vec<KeyResult>>, TransactionError> {
-        let Transacted { time, verdict, results } = answer;
+        let Transacted { verdict, results, .. } = answer;
         match verdict {
-            TransactionVerdict::Done => {
-                Ok(Some(results.into_iter().map(|result| key_result(result, time)).collect()))
-            }
+            TransactionVerdict::Done => Ok(Some(results.into_iter().map(key_result).collect())),
             TransactionVerdict::DoneEarlier => Ok(None),
             TransactionVerdict::Mismatch => Err(TransactionError::Mismatch),
             TransactionVerdict::Refused => {
                 let found = self.entries.iter().zip(results);
-                let reasons = found.map(|(entry, result)| reason(entry, result, time));
+                let reasons = found.map(|(entry, result)| reason(entry, result));
                 Err(TransactionError::Refused(reasons.collect()))
             }
         }
@@ -152,16 +150,16 @@ impl Transaction {
     }
 }
 
-fn key_result(result: StepResult, time: HybridTime) -> KeyResult {
+fn key_result(result: StepResult) -> KeyResult {
     KeyResult {
         value: result.old.map(Value::from),
         sum: result.sum,
-        context: Context::new(result.context, time),
+        context: Context::from_bytes(result.context),
         size_bytes: result.size_bytes as usize,
     }
 }
 
-fn reason(entry: &Entry, result: StepResult, time: HybridTime) -> Reason {
+fn reason(entry: &Entry, result: StepResult) -> Reason {
     Reason {
         table: entry.table.name().to_owned(),
         key: entry.key.clone(),
@@ -172,6 +170,6 @@ fn reason(entry: &Entry, result: StepResult, time: HybridTime) -> Reason {
             StepVerdict::Conflict => Some(Obstacle::Conflict),
         },
         value: result.old.map(Value::from),
-        context: Context::new(result.context, time),
+        context: Context::from_bytes(result.context),
     }
 }

@@ -114,8 +114,6 @@ impl Authority {
 pub(crate) enum Reaction {
     /// Answers from the map.
     Serve,
-    /// Answers a read as if it took place at this time. A key without a value was never written then.
-    ServeAt(HybridTime),
     /// Answers with values that do not match their checksums.
     Damage,
     /// Sends no answer.
@@ -374,13 +372,6 @@ async fn answer(
     let node = port.node;
     let response = match (port.react)(node, &request) {
         Reaction::Serve => state.serve(node, request),
-        Reaction::ServeAt(time) => match state.serve(node, request) {
-            ClientResponse::Got(got) if got.siblings.is_empty() => {
-                Got { time, context: Bytes::new(), ..got }.into()
-            }
-            ClientResponse::Got(got) => Got { time, ..got }.into(),
-            other => other,
-        },
         Reaction::Damage => match state.serve(node, request) {
             ClientResponse::Got(mut got) => {
                 got.siblings.iter_mut().for_each(|sibling| sibling.checksum ^= 1);

@@ -133,3 +133,22 @@ async fn a_sweep_deletes_old_parts_without_a_manifest() {
     let kept = films.get("kept").await.unwrap();
     assert!(all(&kept.siblings[0]).await.unwrap() == value);
 }
+
+#[tokio::test]
+async fn a_table_without_siblings_refuses_a_reading_and_leaves_no_parts_behind() {
+    let (cluster, client) = with_client(1, |_, _| Reaction::Serve).await;
+    large_values(&client).await;
+    let (latest, parts) = (client.table("t").await.unwrap(), client.table("parts").await.unwrap());
+    let films = LargeValues::new(latest, parts).unwrap();
+    let value = bytes(2 * PART_BYTES);
+    films.put("film", &value[..], None).await.unwrap();
+    let old = films.get("film").await.unwrap();
+    films.put("film", &value[..], None).await.unwrap();
+    let put = films.put("film", &value[..], Some(&old)).await.unwrap_err().to_string();
+    for error in [put, films.delete("film", &old).await.unwrap_err().to_string()] {
+        assert!(error.contains("has the policy latest"), "{error}");
+    }
+    assert_eq!(cluster.items(), 1 + 2);
+    films.delete("film", None).await.unwrap();
+    assert_eq!(cluster.items(), 0);
+}

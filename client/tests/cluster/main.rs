@@ -58,7 +58,7 @@ async fn a_value_is_read_until_it_is_deleted() {
     assert_eq!(written.acknowledged, 2);
     let reading = table.get("alice").await.unwrap();
     assert_eq!(reading.single().unwrap().bytes, "3 apples");
-    table.delete("alice", &reading.context).await.unwrap();
+    table.delete("alice", &Context::none()).await.unwrap();
     assert!(table.get("alice").await.unwrap().is_absent());
     client.clone().close().await;
     assert_eq!(table.get("alice").await, Err(ReadError::Closed));

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quoit_client::{
-    Change, ConditionError, ConflictPolicy, Context, KeyAction, KeyCondition, Profile, RetryPolicy,
-    Table,
-};
+use quoit_client::{Change, ConditionError, ConflictPolicy, Context, Profile, RetryPolicy, Table};
 use quoit_protocol::ClientRequest;
 
 use crate::fake::{FakeCluster, Reaction};
@@ -142,7 +139,4 @@ async fn tables_with_other_policies_have_no_exact_conditions() {
         assert!(error.to_string().contains(advice), "{error}");
     }
     assert!(table.get("k").await.unwrap().is_absent());
-    // This change has the weaker promise of `put_if_absent`.
-    table.change("k", KeyCondition::Absent, KeyAction::put("v")).await.unwrap();
-    assert_eq!(table.get("k").await.unwrap().single().unwrap().bytes, "v");
 }

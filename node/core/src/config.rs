@@ -1,17 +1,16 @@
 //! Settings of a core.
 
 use quoit_protocol::Limits;
-use quoit_protocol::condition::{TRACE_MS_BITS, TRACE_MS_MIN};
+use quoit_protocol::seen::TRACE_MS_BITS;
 use quoit_ring::{Names, NodeId, ShardCount, ShardId};
 use quoit_storage::version::BUCKET_MS_BITS;
 
 use crate::messages::handshake::Genesis;
 use crate::messages::parts::SET_BYTES_MAX;
 
-/// Default of [`CoreConfig::settle_behind_ms`]. Traces of a deletion are kept at least this long, and a conditional put
-/// needs them for [`TRACE_MS_MIN`], so this must be the greater of the two.
+/// Default of [`CoreConfig::settle_behind_ms`]. Traces of a deletion are kept at least this long.
 const SETTLE_BEHIND_MS: u64 = 70_000;
-const _: () = assert!(TRACE_MS_BITS == BUCKET_MS_BITS && TRACE_MS_MIN < SETTLE_BEHIND_MS);
+const _: () = assert!(TRACE_MS_BITS == BUCKET_MS_BITS);
 /// Tells the seeds of a node's shards apart. It is unrelated to the step of [`crate::random::Random`], so their sequences do not
 /// follow each other.
 const SHARD_SEED_STEP: u64 = 0xd1b5_4a32_d192_ed03;

@@ -221,6 +221,11 @@ async fn dispatch(
     } else {
         Preconditions::default()
     };
+    if !is_read {
+        let takes_context = matches!(route, DataRoute::Table(_, TableRoute::Key(_)))
+            && request.method() != Method::PATCH;
+        tag::refuse_unkept(request.headers(), takes_context)?;
+    }
     let action = rights::action(&route, request.method());
     let response = match route {
         DataRoute::Tables => tables::list(&requester, received.take()).await?,

@@ -1,8 +1,8 @@
 //! `POST .../batch`: many gets and writes in one request, as JSON lines.
 //!
 //! The answer has a line for each operation, in the same order, and begins while the request is still being received.
-//! The operations are independent: a failed one does not stop the others, they are no transaction, and two operations
-//! on the same key may be carried out in any order.
+//! The operations are independent: a failed one does not stop the others, and they are no transaction. Those on the
+//! same key are carried out in the order of their lines.
 
 mod operation;
 
@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -54,6 +55,8 @@ struct Batch {
     requester: Requester,
     /// In the order of their lines.
     in_progress: VecDeque<InProgress>,
+    /// The last line that was read, until the earlier operations on its key have ended.
+    waiting: Option<Prepared>,
     /// Sum of the lengths of the lines in progress.
     line_bytes: usize,
     /// Number of the last line that was read; the first is 1.
@@ -68,7 +71,39 @@ struct Batch {
 /// An operation that has been started.
 struct InProgress {
     line_bytes: usize,
+    access: Option<Access>,
     answer: JoinHandle<(String, Share)>,
+}
+
+/// A line that has been read, and whose operation has not been started.
+struct Prepared {
+    /// Empty if the line is too long.
+    bytes: Bytes,
+    operation: Result<Operation, Problem>,
+}
+
+impl Prepared {
+    /// `None` if the line is refused.
+    fn access(&self) -> Option<Access> {
+        let operation = self.operation.as_ref().ok()?;
+        Some(Access {
+            key: operation.key().clone(),
+            writes: !matches!(operation, Operation::Get(_)),
+        })
+    }
+
+    /// Whether the order of this operation and an earlier one matters.
+    fn must_wait_for(&self, earlier: &VecDeque<InProgress>) -> bool {
+        let Some(own) = self.access() else { return false };
+        let mut accesses = earlier.iter().filter_map(|it| it.access.as_ref());
+        accesses.any(|other| other.key == own.key && (other.writes || own.writes))
+    }
+}
+
+/// What an operation does to which stored key.
+struct Access {
+    key: Key,
+    writes: bool,
 }
 
 /// A batch whose lines can be carried out.
@@ -111,6 +146,7 @@ impl Admitted {
             table: Arc::new(self.table),
             requester,
             in_progress: VecDeque::new(),
+            waiting: None,
             line_bytes: 0,
             line: 0,
             deadline: Instant::now() + LIFETIME,
@@ -127,7 +163,11 @@ impl Batch {
     /// Returns the next line of the answer. Meanwhile starts the operations of new lines, up to the limits.
     async fn next(&mut self) -> Option<String> {
         loop {
-            let is_full = self.in_progress.len() >= IN_FLIGHT_MAX
+            if let Some(line) = self.waiting.take_if(|it| !it.must_wait_for(&self.in_progress)) {
+                self.start(line);
+            }
+            let is_full = self.waiting.is_some()
+                || self.in_progress.len() >= IN_FLIGHT_MAX
                 || self.line_bytes >= LINES_BYTES_MAX
                 || !self.in_progress.is_empty() && self.requester.is_behind();
             if is_full || self.ended {
@@ -162,7 +202,7 @@ impl Batch {
         }
     }
 
-    /// Starts the operation of a line, or ends the batch if there is no other line.
+    /// Prepares the operation of a line, or ends the batch if there is no other line.
     fn on_line(&mut self, line: Result<Option<Line>, Problem>) {
         match line {
             Ok(None) => self.ended = true,
@@ -178,7 +218,7 @@ impl Batch {
                     return self.end_early(Problem::invalid(detail));
                 }
                 match self.requester.confirm() {
-                    Ok(()) => self.start(line),
+                    Ok(()) => self.waiting = Some(self.prepare(line)),
                     Err(refusal) => self.end_early(refusal.into()),
                 }
             }
@@ -193,24 +233,36 @@ impl Batch {
         (self.ended, self.problem) = (true, Some(problem));
     }
 
-    fn start(&mut self, line: Line) {
+    fn prepare(&self, line: Line) -> Prepared {
+        let Line::Whole(bytes) = line else {
+            let problem = Problem::not_done(Kind::TooLarge, "the line is too long");
+            return Prepared { bytes: Bytes::new(), operation: Err(problem) };
+        };
+        Prepared { operation: self.operation_of(&bytes), bytes }
+    }
+
+    fn operation_of(&self, line: &[u8]) -> Result<Operation, Problem> {
+        let operation =
+            operation::read(line).map_err(|problem| problem.with_outcome(WriteOutcome::NotDone))?;
+        if !matches!(operation, Operation::Get(_)) {
+            self.requester.check(Need::Write(self.table.name()))?;
+        }
+        Ok(operation.stored(&Notation::of(self.table.definition()))?)
+    }
+
+    fn start(&mut self, line: Prepared) {
         let (number, table) = (self.line, Arc::clone(&self.table));
         let requester = self.requester.clone();
-        let line_bytes = match &line {
-            Line::Whole(bytes) => bytes.len(),
-            Line::TooLong => 0,
-        };
+        let access = line.access();
+        let Prepared { bytes, operation } = line;
+        let line_bytes = bytes.len();
         self.line_bytes += line_bytes;
         let answer = tokio::spawn(async move {
-            let done = match line {
-                Line::Whole(bytes) => run(&table, &requester, &bytes).await.map_err(|problem| {
-                    match Repetition::of_line(&bytes) {
-                        Some(repetition) => repetition.convert(problem),
-                        None => problem,
-                    }
-                }),
-                Line::TooLong => Err(Problem::not_done(Kind::TooLarge, "the line is too long")),
-            };
+            let done = async { run(&table, operation?).await }.await;
+            let done = done.map_err(|problem| match Repetition::of_line(&bytes) {
+                Some(repetition) => repetition.convert(problem),
+                None => problem,
+            });
             let text = match done {
                 Ok(mut document) => {
                     document["line"] = number.into();
@@ -221,7 +273,7 @@ impl Batch {
             let memory = requester.unread(text.len());
             (text, memory)
         });
-        self.in_progress.push_back(InProgress { line_bytes, answer });
+        self.in_progress.push_back(InProgress { line_bytes, access, answer });
     }
 }
 
@@ -245,20 +297,10 @@ fn problem_line(line: u64, problem: &Problem) -> String {
 }
 
 /// Carries out the operation of a line.
-async fn run(table: &Table, requester: &Requester, line: &[u8]) -> Result<Json, Problem> {
+async fn run(table: &Table, operation: Operation) -> Result<Json, Problem> {
     let keeps_siblings = table.definition().options.policy == ConflictPolicy::Siblings;
-    let operation =
-        operation::read(line).map_err(|problem| problem.with_outcome(WriteOutcome::NotDone))?;
-    if !matches!(operation, Operation::Get(_)) {
-        requester.check(Need::Write(table.name()))?;
-    }
-    if let Operation::Put { context, .. } | Operation::Delete { context: Some(context), .. } =
-        &operation
-    {
-        tag::check_use(context, table)?;
-    }
     let notation = Notation::of(table.definition());
-    match operation.stored(&notation)? {
+    match operation {
         Operation::Get(key) => {
             let reading = table.get(key).await?;
             let mut document = reading_json(&reading, &notation);

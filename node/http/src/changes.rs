@@ -76,6 +76,7 @@ impl ExactConditions {
         key: &Key,
         action: KeyAction,
     ) -> Result<Changed, Problem> {
+        target.table.check_conditions()?;
         let Some(condition) = self.preconditions.as_condition() else {
             return self.change_present_state(target, key, action).await;
         };

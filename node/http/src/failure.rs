@@ -114,7 +114,6 @@ impl From<ConditionError> for Problem {
             ConditionError::NotMet(reading) => {
                 tag::precondition_failed(&reading).with_outcome(WriteOutcome::NotDone)
             }
-            ConditionError::Read(error) => Self::from(error).with_outcome(WriteOutcome::NotDone),
             ConditionError::Write(error) => error.into(),
             ConditionError::Unknown { id, error } => {
                 let reason = error.why_unknown();
@@ -126,7 +125,7 @@ impl From<ConditionError> for Problem {
                     .with_replicas(error.acknowledged(), error.required())
                     .with_change_id(id)
             }
-            // The value is written, but possibly beside those of other clients.
+            // The number is added, but its sum is not known.
             _ => Self::unknown(format!("{text}; read the key")),
         }
     }

@@ -71,29 +71,30 @@ pub(crate) async fn put(
     let target = requester.writable_table(table, timeout).await?;
     let key = key(partition, &query, &target)?;
     notation(&target).check_ttl(ttl.is_some())?;
-    conditions.check_context(&target)?;
-    if request.headers().contains_key(EXPECT) && !conditions.is_repeated() {
+    conditions.check_table(&target).map_err(Problem::closing)?;
+    if request.headers().contains_key(EXPECT)
+        && !conditions.preconditions.is_empty()
+        && conditions.repeats.is_none()
+    {
         // `Expect: 100-continue`: the client sends the body only after an interim answer, which reading the body
         // triggers. So check the conditions first, and spare the client a body that would be refused. (Not if the write
         // is repeated: it may have made its own condition false.)
-        conditions.check(&target, &key).await.map_err(Problem::closing)?;
+        changes::read_if_met(&target, &key, &conditions.preconditions)
+            .await
+            .map_err(Problem::closing)?;
     }
     let body = requester.read(request.into_body(), target.limits.value_bytes_max).await?;
     let target = target.with_timeout(timeout);
     let value = notation(&target).stored_value(&key, body.bytes.clone())?;
-    if let Some(exact) = conditions.exact(&target) {
+    if let Some(exact) = conditions.exact() {
         let action = changes::put_action(value, ttl);
         let Changed { done, was_absent } = exact.change(&target, &key, action).await?;
         let mut response = acknowledged(status_of_put(was_absent), &done.written);
         put_tag(response.headers_mut(), &Tag::of_single(done.written.context), "");
         return Ok(response);
     }
-    let Checked { context, was_absent } = conditions.check(&target, &key).await?;
-    let is_new = match was_absent {
-        Some(was_absent) => was_absent,
-        None => is_absent(&target, &key, timeout / EXISTENCE_CHECK_SHARE).await,
-    };
-    let context = context.unwrap_or_default();
+    let is_new = is_absent(&target, &key, timeout / EXISTENCE_CHECK_SHARE).await;
+    let context = conditions.context.unwrap_or_default();
     let mut table = with_levels(target.table_until_deadline(), None, level);
     if let Some(ttl) = ttl {
         table = table.with_ttl(ttl);
@@ -102,7 +103,7 @@ pub(crate) async fn put(
     let mut response = acknowledged(status_of_put(is_new), &written);
     // If the returned context differs from the one sent, it covers this write, and the coordinator knows of no
     // concurrent value. The entity tag is then that of a single value. If a replica has a concurrent write after all,
-    // no later read has this tag, so a conditional write with it fails, as it should.
+    // no later read has this tag.
     if written.context != context {
         put_tag(response.headers_mut(), &Tag::of_single(written.context), "");
     }
@@ -130,16 +131,16 @@ pub(crate) async fn delete(
     let conditions = WriteConditions::of_headers(request.headers())?;
     let target = requester.writable_table(table, query.timeout()?).await?;
     let key = key(partition, &query, &target)?;
-    conditions.check_context(&target)?;
-    if let Some(exact) = conditions.exact(&target) {
+    conditions.check_table(&target)?;
+    if let Some(exact) = conditions.exact() {
         let Changed { done, .. } = exact.change(&target, &key, KeyAction::Delete).await?;
         return Ok(acknowledged(StatusCode::NO_CONTENT, &done.written));
     }
-    let Checked { context, .. } = conditions.check(&target, &key).await?;
+    let context = conditions.context;
     let keeps_siblings = target.table.definition().options.policy == ConflictPolicy::Siblings;
     if keeps_siblings && context.is_none() {
         let detail = "the table keeps siblings, and a delete without a context deletes none of them: read \
-                      the key and send its Quoit-Context or If-Match, or If-Match: * for all that is there";
+                      the key and send its Quoit-Context";
         return Err(Problem::not_done(Kind::ContextRequired, detail));
     }
     let table = with_levels(target.table_until_deadline(), None, level);
@@ -188,14 +189,6 @@ struct WriteConditions {
     repeats: Option<ChangeId>,
 }
 
-/// The result of preconditions that are met.
-struct Checked {
-    /// The context for the write.
-    context: Option<Context>,
-    /// Whether the key had no value; `None` if it was not read, because there are no preconditions.
-    was_absent: Option<bool>,
-}
-
 impl WriteConditions {
     fn of_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         Ok(Self {
@@ -205,33 +198,21 @@ impl WriteConditions {
         })
     }
 
-    fn check_context(&self, target: &Target) -> Result<(), Problem> {
-        self.context.as_ref().map_or(Ok(()), |context| tag::check_use(context, &target.table))
-    }
-
-    fn is_repeated(&self) -> bool {
-        self.repeats.is_some()
-    }
-
-    /// The conditions, if the table checks them exactly. In other tables, see [`WriteConditions::check`].
-    fn exact(&self, target: &Target) -> Option<ExactConditions> {
-        let policy = target.table.definition().options.policy;
-        let is_exact = policy == ConflictPolicy::Register && !self.preconditions.is_empty();
-        // Other tables refuse to repeat a change, and say why.
-        (is_exact || self.is_repeated())
-            .then(|| ExactConditions::new(self.preconditions.clone(), self.repeats))
-    }
-
-    /// Reads the key with a quorum and checks the preconditions, if there are any. The write then replaces the values
-    /// that this read has returned, unless the request has a context of its own.
-    async fn check(&self, target: &Target, key: &Key) -> Result<Checked, Problem> {
-        let context = self.context.clone();
-        if self.preconditions.is_empty() {
-            return Ok(Checked { context, was_absent: None });
+    /// Refuses a context or a condition that the table cannot keep, before the body is read.
+    fn check_table(&self, target: &Target) -> Result<(), Problem> {
+        if self.exact().is_some() {
+            target.table.check_conditions()?;
         }
-        let reading = changes::read_if_met(target, key, &self.preconditions).await?;
-        let was_absent = Some(reading.is_absent());
-        Ok(Checked { context: Some(context.unwrap_or(reading.context)), was_absent })
+        if let Some(context) = &self.context {
+            target.table.check_context(context)?;
+        }
+        Ok(())
+    }
+
+    /// The conditions that the coordinator of the key checks; `None` for a plain write.
+    fn exact(&self) -> Option<ExactConditions> {
+        (!self.preconditions.is_empty() || self.repeats.is_some())
+            .then(|| ExactConditions::new(self.preconditions.clone(), self.repeats))
     }
 }
 

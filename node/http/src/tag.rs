@@ -2,23 +2,18 @@
 //!
 //! An entity tag contains the context that the read has returned. Before the context it has the number of live
 //! values, because values expire without a write, and a letter for the form of the answer. So a write with `If-Match`
-//! replaces exactly the values that were read, without sending the context separately.
+//! needs no context of its own.
 //!
-//! If the key does not match `If-Match` or `If-None-Match`, the request is refused with status 412. In a `register`
-//! table this is exact: the key's coordinator checks the condition and writes the key in one step (see `changes`).
-//!
-//! In other tables, the key is read with a quorum. **This is no lock:** the read and the write are two steps, so two
-//! simultaneous writers may both pass. A `siblings` table then keeps both values, since neither context covers the
-//! other write; in a `latest` table the later one wins. A client that must know whether it was alone reads the key
-//! again after its write, and compares the tag with that of the write. (The library's `put_if_absent` does so by
-//! itself.)
+//! If the key does not match `If-Match` or `If-None-Match`, the request is refused with status 412. Reads may have these
+//! headers in any table. Writes may have them only in a `register` table, where the key's coordinator checks the
+//! condition and writes the key in one step (see `changes`).
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use hyper::HeaderMap;
-use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
-use quoit_client::{ConflictPolicy, Context, KeyCondition, Reading, Table};
+use hyper::header::{ETAG, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use quoit_client::{Context, KeyCondition, Reading};
 
 use crate::problem::{Kind, Problem, WriteOutcome};
 
@@ -37,17 +32,6 @@ pub(crate) fn context_of(text: &str) -> Result<Context, Problem> {
     })
 }
 
-/// Refuses a context in a `register` table, where a write replaces any value. The writer may believe that it replaces
-/// only what it has read.
-pub(crate) fn check_use(context: &Context, table: &Table) -> Result<(), Problem> {
-    if context.is_none() || table.definition().options.policy != ConflictPolicy::Register {
-        return Ok(());
-    }
-    let detail = "in a register table, a write replaces any value, whatever its context is: to write only if nothing \
-                  has changed, send the ETag of the read in If-Match, or if_context in a batch";
-    Err(Problem::invalid(detail).with_outcome(WriteOutcome::NotDone))
-}
-
 /// The context of a request; `None` if the header is missing or empty.
 pub(crate) fn context_of_headers(headers: &HeaderMap) -> Result<Option<Context>, Problem> {
     let mut values = headers.get_all(CONTEXT).iter();
@@ -56,7 +40,20 @@ pub(crate) fn context_of_headers(headers: &HeaderMap) -> Result<Option<Context>,
         return Err(Problem::invalid("Quoit-Context is given twice"));
     }
     let context = context_of(value.to_str().unwrap_or("?"))?;
-    Ok((!context.is_none()).then_some(context))
+    Ok((!context.as_bytes().is_empty()).then_some(context))
+}
+
+/// Refuses a write with a header that would protect other writers' values, but that its route does not evaluate.
+pub(crate) fn refuse_unkept(headers: &HeaderMap, takes_context: bool) -> Result<(), Problem> {
+    let detail = if headers.contains_key(IF_UNMODIFIED_SINCE) {
+        "two writes may have the same date, so a write cannot keep If-Unmodified-Since: send the ETag of a read in \
+         If-Match"
+    } else if !takes_context && context_of_headers(headers)?.is_some() {
+        "Quoit-Context is only for the PUT or DELETE of a single key, in a table with the policy siblings"
+    } else {
+        return Ok(());
+    };
+    Err(Problem::not_done(Kind::CannotBeHad, detail).closing())
 }
 
 /// The header for a context; `None` for the empty context, which a key has that was never written.

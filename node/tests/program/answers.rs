@@ -146,7 +146,7 @@ fn each_failure_has_its_answer_in_each_front_end() {
     }
     let name = || "a".to_owned();
     text += lines!(of_read, ReadError: Closed);
-    text += lines!(of_write, WriteError: Closed);
+    text += lines!(of_write, WriteError: Closed, Context { table: name(), policy: ConflictPolicy::Latest });
     text += lines!(of_table, TableChangeError: Closed, Exists, SchemaChanged, Full, Schema(SchemaError::DefaultTtl));
     text += lines!(of_object, ObjectError: Invalid(name()), NoObject, ConditionFalse, NoUpload, NoPart(1), PartOrder);
     text += lines!(of_object, ObjectError: PartTooSmall(1), NotEmpty, Contended, Missing("a"), Unreadable("a"));
@@ -162,8 +162,8 @@ fn each_failure_has_its_answer_in_each_front_end() {
     text += lines!(of_bucket, BucketError: Table(unknown), NoBucket { name: name() }, Read(ReadError::Closed));
     let id = "1".repeat(48).parse().expect("an id");
     let closed = || WriteError::Closed;
-    text += lines!(of_condition, ConditionError: NotPromised { table: name(), why: name() }, Read(ReadError::Closed));
-    text += lines!(of_condition, ConditionError: Unknown { id, error: closed() }, Unconfirmed(ReadError::Closed));
+    text += lines!(of_condition, ConditionError: NotPromised { table: name(), why: name() });
+    text += lines!(of_condition, ConditionError: Unknown { id, error: closed() });
     text += lines!(of_edit, EditError: ConditionFalse { item: None }, Invalid { reason: name() });
     text +=
         lines!(of_edit, EditError: ItemsLost { is_done: false }, Unknown { id, error: closed() });

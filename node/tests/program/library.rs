@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quoit_client::{
     Change, ConditionError, Context, Format, Level, Profile, Session, TypedError, Union,
-    UpdateError, WriteError,
+    UpdateError,
 };
 
 use crate::{cluster, shared_cluster};
@@ -53,12 +53,12 @@ fn concurrent_updates_of_one_key_lose_nothing() {
     });
 }
 
-/// Forty tasks want the same name at once. At most one gets it, and all later attempts fail.
+/// Forty tasks want the same name at once. One gets it, and all later attempts fail.
 #[test]
 #[ignore = "slow: .ci/run stories"]
-fn of_concurrent_conditional_puts_at_most_one_succeeds() {
+fn of_concurrent_conditional_puts_one_succeeds() {
     let up = cluster().start();
-    up.run(&["tables", "create", "names", "--policy", "siblings"]);
+    up.run(&["tables", "create", "names", "--policy", "register"]);
     let client = up.client();
     let names = client.table("names").expect("it was made").inner().clone();
     client.wait(async {
@@ -73,13 +73,11 @@ fn of_concurrent_conditional_puts_at_most_one_succeeds() {
             for outcome in wanted.join_all().await {
                 match outcome {
                     Ok(_) => got += 1,
-                    Err(ConditionError::NotMet(_) | ConditionError::Contended(_)) => {}
-                    // The key may have reached its maximum number of siblings.
-                    Err(ConditionError::Write(WriteError::TooManySiblings { .. })) => {}
+                    Err(ConditionError::NotMet(_)) => {}
                     Err(error) => panic!("{error}"),
                 }
             }
-            assert!(got <= 1, "{name} was given to {got}");
+            assert_eq!(got, 1, "{name}");
             let late = names.put_if_absent(&name, "late").await.expect_err("it is there");
             let ConditionError::NotMet(reading) = late else { panic!("{late}") };
             let kept = names.put_if_context(&name, "kept", &reading.context).await;

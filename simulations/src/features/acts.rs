@@ -121,7 +121,6 @@ impl Feature {
             Self::LateTables => position.is_some_and(|at| schedule.is_late(at)),
             Self::Scans => position.is_none() || gets(|it| it == Action::Scan),
             Self::Sessions => gets(|it| it == Action::SessionGet),
-            Self::Conditions => has(|it| it.policy == Siblings) && gets(|it| it == Action::PutIf),
             Self::LargeValues => {
                 table == PlannedTable::Items
                     || gets(|it| {
@@ -151,7 +150,7 @@ impl Feature {
     fn kinds_of_tables(self) -> Option<&'static str> {
         Some(match self {
             Self::Latest => "latest",
-            Self::Siblings | Self::Conditions => "siblings",
+            Self::Siblings => "siblings",
             Self::Register => "register items bucket volumes",
             Self::OtherLevels | Self::Sloppy | Self::Sessions => "latest siblings",
             Self::LateTables | Self::DroppedTables | Self::AlteredTables => {
@@ -177,11 +176,10 @@ impl Feature {
     /// Whether one table can have both features.
     pub(super) fn can_meet(self, other: Self) -> bool {
         use Feature::*;
-        let exclusive: [&[Self]; 2] =
-            [&[OneReplica, TwoReplicas, ManyReplicas], &[Sloppy, Conditions]];
+        let exclusive = [OneReplica, TwoReplicas, ManyReplicas];
         let kinds = self.kinds_of_tables().zip(other.kinds_of_tables());
         kinds.is_none_or(|(one, other)| one.split(' ').any(|kind| other.contains(kind)))
-            && !exclusive.iter().any(|group| group.contains(&self) && group.contains(&other))
+            && !(exclusive.contains(&self) && exclusive.contains(&other))
     }
 }
 

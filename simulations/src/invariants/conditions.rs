@@ -1,8 +1,4 @@
-//! Invariant 20: of several conditional puts that start from the same state, at most one is told
-//! that its condition held.
-//!
-//! That no writer is told so is permitted: [`quoit_protocol::condition`] explains why. The ledger
-//! decides which writers started from the same state.
+//! Invariant 20: a write with the context of a read as its condition is not made if the key has changed since that read.
 
 use super::Verdict;
 
@@ -10,12 +6,5 @@ use super::Verdict;
 pub(crate) fn check_met(verdict: &mut Verdict, is_met: bool, what: impl FnOnce() -> String) {
     verdict.expect(is_met, || {
         format!("a writer was told that its condition held, but it did not: {}", what())
-    });
-}
-
-/// Records whether the put was the only one that was told so.
-pub(crate) fn check_alone(verdict: &mut Verdict, is_alone: bool, what: impl FnOnce() -> String) {
-    verdict.expect(is_alone, || {
-        format!("two writers were told that the same condition held: {}", what())
     });
 }

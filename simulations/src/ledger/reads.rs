@@ -13,12 +13,11 @@ use crate::plan::{Operation, Place};
 use crate::workloads::{self, counters, scans, sets};
 
 impl Ledger {
-    /// Checks the result of a read. With `is_weak` the read had a lower level than its table, so it
-    /// may miss acknowledged writes.
+    /// Checks the result of a read.
     pub(crate) fn on_got(
         &mut self,
         operation: &Operation,
-        (got, is_weak): (&Got, bool),
+        got: &Got,
         now: u64,
         checks: &mut Checks,
         truth: &Truth,
@@ -38,8 +37,7 @@ impl Ledger {
             Some(place) => place.ordered_reads(),
             None => table.is_monotonic().then_some(None),
         };
-        if let Some(group) =
-            ordered.filter(|_| !self.exposed.contains_key(&table_key.0) && !is_weak)
+        if let Some(group) = ordered.filter(|_| !self.exposed.contains_key(&table_key.0))
             && extent == Extent::All
         {
             let history = self.keys.get_mut(&table_key).expect("the operation has begun");
@@ -57,14 +55,13 @@ impl Ledger {
         // If the quorums do not overlap, a read may miss anything. If a later write may lose, its
         // acknowledgement says nothing about the next read.
         let is_judged = place.is_some() || (table.intersects() && table.orders_writes());
-        if is_judged && !is_weak {
+        if is_judged {
             let (times, siblings) = ((began, now), (&got.siblings[..], extent));
             self.judge(table_key, (&read, extent), (times, place), &mut checks.reads);
             self.judge_elements(table_key, siblings, (began, place), &mut checks.reads);
         }
         let history = self.keys.get_mut(&table_key).expect("the operation has begun");
-        let (context, time) = (got.context.clone(), got.time);
-        let given = LastContext { context, covers: read, at_us: now, time };
+        let given = LastContext { context: got.context.clone(), covers: read, at_us: now };
         history.contexts.insert(operation.client, given);
     }
 

@@ -6,7 +6,6 @@
 
 mod codes;
 mod coincidences;
-mod conditions;
 mod copies;
 mod datacenters;
 mod days;
@@ -35,10 +34,9 @@ use super::{BUCKET_ENDS_MS, Rarities, Schedule, Table, narrow, stream};
 /// A special kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Several clients make conditional puts of the same keys at once, some with old contexts.
-    Conditions,
     /// Values expire while one wall clock is wrong, but within the permitted offset.
-    Expiry,
+    // The number of a kind seeds its runs, and planted bugs name those seeds.
+    Expiry = 1,
     /// Tables are altered, dropped and created again under the same names while clients use them.
     Tables,
     /// Several clients write out-of-line values of the same keys at once, and stored values are
@@ -81,8 +79,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 20] = [
-        Self::Conditions,
+    pub const ALL: [Self; 19] = [
         Self::Expiry,
         Self::Tables,
         Self::LongValues,
@@ -107,8 +104,7 @@ impl Kind {
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
     /// when they are divided by the first. Runs with changes of members take the longest, so there are
     /// fewer of them.
-    const IN_SWARM: [(u64, u64, Self); 9] = [
-        (32, 1, Self::Conditions),
+    const IN_SWARM: [(u64, u64, Self); 8] = [
         (32, 2, Self::Expiry),
         (32, 3, Self::Tables),
         (32, 4, Self::LongValues),
@@ -142,7 +138,6 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
         ..Schedule::default()
     };
     match kind {
-        Kind::Conditions => conditions::plan_run(&mut schedule, &mut random),
         Kind::Expiry => expiry::plan_run(&mut schedule, &mut random),
         Kind::Tables => tables::plan_run(&mut schedule, &mut random),
         Kind::LongValues => long_values::plan_run(&mut schedule, &mut random),

@@ -108,7 +108,6 @@ pub(super) fn draw(seed: u64) -> Schedule {
         faults: Vec::new(),
         changes: Vec::new(),
         membership: Membership { leftover_ms: 500 + random.below(4_000), ..Membership::default() },
-        handles: Vec::new(),
         bucket_ends_ms: 6_000 + random.below(14_000),
         bounds: Bounds { judges_quiet_period: true, ..Bounds::default() },
         extras: Default::default(),

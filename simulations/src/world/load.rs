@@ -228,9 +228,7 @@ impl World {
                 let get = Request::new(Get { head: Head::of(table), key, at_least });
                 return self.ask(cluster, client, id | READ, get, Some(Level::One), PATIENCE_US);
             }
-            Action::PutIf | Action::PutIfAbsent => {
-                return self.begin_condition(cluster, operation);
-            }
+            Action::PutIf | Action::PutIfAbsent => unreachable!("only registers have conditions"),
             Action::Scan => workloads::scans::request(&operation, table),
             _ => return self.submit_write(cluster, &operation, &[]),
         };
@@ -336,7 +334,7 @@ impl World {
         if operation.action == Action::SessionGet {
             return self.ledger.on_session_got(operation, got, &mut self.checks, &truth);
         }
-        self.ledger.on_got(operation, (got, false), now, &mut self.checks, &truth);
+        self.ledger.on_got(operation, got, now, &mut self.checks, &truth);
         match operation.action {
             Action::ChangeValue | Action::DeleteIfValue => {
                 self.change_read(cluster, operation, got)

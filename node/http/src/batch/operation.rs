@@ -88,6 +88,15 @@ pub(super) enum Operation {
 }
 
 impl Operation {
+    pub(super) fn key(&self) -> &Key {
+        let (Self::Get(key)
+        | Self::Put { key, .. }
+        | Self::Delete { key, .. }
+        | Self::Change { key, .. }
+        | Self::Edit { key, .. }) = self;
+        key
+    }
+
     /// The operation with its key and its values in the form in which the table stores them.
     pub(super) fn stored(mut self, notation: &Notation) -> Result<Self, Unfit> {
         if matches!(&self, Self::Change { change, .. } if change.action.adds()) {
@@ -129,7 +138,7 @@ pub(super) fn read(line: &[u8]) -> Result<Operation, Problem> {
     };
     // An empty context is the same as none.
     let context = given.context.as_deref().map(context_of).transpose()?;
-    let context = context.filter(|context| !context.is_none());
+    let context = context.filter(|context| !context.as_bytes().is_empty());
     let ttl = given.ttl.map(ttl_of).transpose();
     let ttl = ttl.map_err(|range| Problem::invalid(format!("ttl: {range}")))?;
     let only = |field: &str, verbs: &str| Problem::invalid(format!("{field} is only for {verbs}"));
@@ -229,13 +238,7 @@ pub(crate) fn check_reading(line: &[u8]) {
         let (partition, sort) = (STANDARD.encode(&key.partition), STANDARD.encode(&key.sort));
         json!({ "key_base64": partition, "sort_base64": sort })
     };
-    let mut again = match &operation {
-        Operation::Get(key)
-        | Operation::Delete { key, .. }
-        | Operation::Put { key, .. }
-        | Operation::Change { key, .. }
-        | Operation::Edit { key, .. } => given(key),
-    };
+    let mut again = given(operation.key());
     match &operation {
         Operation::Get(_) => again["op"] = "get".into(),
         Operation::Put { value, context, ttl, .. } => {

@@ -48,3 +48,40 @@ async fn a_wrong_line_of_a_batch_does_not_affect_the_others() {
     let empty = nodes.ask("POST", "/v1/tables/lines/batch", &LINES, b"").await;
     assert_eq!((empty.status, empty.body.len()), (200, 0));
 }
+
+#[tokio::test]
+async fn operations_on_one_key_are_done_in_their_order() {
+    let nodes = shared_cluster();
+    let client = nodes.client_async().await;
+    for policy in ["latest", "register"] {
+        let table = format!("in-order-{policy}");
+        nodes.table(&table, &format!(r#"{{"policy": "{policy}"}}"#)).await;
+        // A short value would overtake a long one.
+        let long = "v".repeat(200_000);
+        let put = |value: &str| {
+            serde_json::json!({ "op": "put", "key": "k", "value": value }).to_string()
+        };
+        let get = r#"{"op":"get","key":"k"}"#.to_owned();
+        let lines = (0..10).flat_map(|number| [put(&long), put(&number.to_string()), get.clone()]);
+        let batch = Vec::from_iter(lines).join("\n");
+        let answer =
+            nodes.ask("POST", &format!("/v1/tables/{table}/batch"), &LINES, batch.as_bytes()).await;
+        for (number, lines) in answer.lines().chunks(3).enumerate() {
+            assert!(
+                lines[2]["siblings"][0]["value"] == number.to_string(),
+                "{policy}: read {number}"
+            );
+        }
+
+        let table = client.table(&table).await.expect("it was made");
+        let values = (0..10).flat_map(|key| [(key, long.clone()), (key, "last".to_owned())]);
+        table
+            .put_many(
+                values.map(|(key, value)| (key.to_string(), value, quoit_client::Context::none())),
+            )
+            .await;
+        for reading in table.get_many((0..10).map(|key| key.to_string())).await {
+            assert!(reading.expect("all are up").siblings[0].bytes == "last", "{policy}");
+        }
+    }
+}

@@ -1,4 +1,6 @@
-//! Conditions and additions in `register` tables.
+//! Conditions and additions in `register` tables. `refusals` has the other tables.
+
+mod refusals;
 
 use super::*;
 

@@ -7,7 +7,7 @@ const EVERY_BYTE: &str = "/v1/tables/bytes/keys/%00%ff%2F%25?sort=%0a%fe";
 #[tokio::test]
 async fn keys_and_values_are_bytes_and_conditions_are_checked() {
     let nodes = shared_cluster();
-    nodes.table("bytes", "").await;
+    nodes.table("bytes", r#"{"policy": "register"}"#).await;
 
     // A key that is absent, written, read from another node, read again unchanged, replaced and deleted.
     assert_eq!(nodes.ask("GET", EVERY_BYTE, &[], b"").await.problem(), (404, "absent".into()));
@@ -39,8 +39,6 @@ async fn keys_and_values_are_bytes_and_conditions_are_checked() {
     assert_eq!(deleted.status, 204);
     let absent = nodes.ask("GET", EVERY_BYTE, &[], b"").await;
     assert_eq!(absent.problem(), (404, "absent".into()));
-    // An absent key has a context too: that of its deletion. The next write counts as the first one.
-    assert_eq!(absent.header("quoit-context"), deleted.header("quoit-context"));
     let any = nodes.ask("PUT", EVERY_BYTE, &[("if-match", "*")], b"x").await;
     assert_eq!(any.problem().0, 412);
     let first = nodes.ask("PUT", EVERY_BYTE, &[("if-none-match", "*")], b"again").await;
@@ -102,9 +100,14 @@ async fn siblings_are_served_in_two_formats_and_replaced_by_context() {
     assert_eq!(both.status, 204);
     // The old context does not cover the current value, so both values stay.
     assert_eq!(nodes.ask("PUT", key, &[("quoit-context", context)], b"late").await.status, 204);
-    assert_eq!(nodes.ask("GET", key, &[], b"").await.status, 300);
-    assert_eq!(nodes.ask("DELETE", key, &[("if-match", "*")], b"").await.status, 204);
-    assert_eq!(nodes.ask("GET", key, &[], b"").await.status, 404);
+    let again = nodes.ask("GET", key, &[], b"").await;
+    assert_eq!(again.status, 300);
+    let deleted =
+        nodes.ask("DELETE", key, &[("quoit-context", again.header("quoit-context"))], b"").await;
+    // An absent key has a context too: that of its deletion.
+    let absent = nodes.ask("GET", key, &[], b"").await;
+    assert_eq!((deleted.status, absent.status), (204, 404));
+    assert_eq!(absent.header("quoit-context"), deleted.header("quoit-context"));
     let foreign =
         nodes.ask("PUT", "/v1/tables/formats/keys/other", &[("quoit-context", context)], b"").await;
     assert_eq!(foreign.problem(), (400, "invalid".into()));
@@ -214,7 +217,7 @@ async fn wrong_requests_get_the_right_status_and_problem() {
         ("GET", &format!("{key}?r=1&level=one"), None, 422, "cannot-be-had"),
         ("PUT", &format!("{key}?ttl=0"), None, 400, "invalid"),
         ("GET", &format!("{key}?timeout=61"), None, 400, "invalid"),
-        ("PUT", key, Some(("quoit-context", "AP8Q")), 400, "invalid"),
+        ("PUT", key, Some(("quoit-context", "AP8Q=")), 400, "invalid"),
         ("PUT", key, Some(("if-match", "x")), 400, "invalid"),
         ("PUT", key, Some(("content-encoding", "gzip")), 415, "unsupported-media-type"),
         ("GET", &format!("{key}?sort={}", "s".repeat(4_097)), None, 414, "key-too-long"),
@@ -233,6 +236,9 @@ async fn wrong_requests_get_the_right_status_and_problem() {
     assert_eq!(nodes.ask_node(1, "GET", key, &[], b"").await.body.len(), 4 << 20);
 
     // With `Expect: 100-continue`, the client learns before it sends the body whether the body is wanted.
+    nodes.table("expecting", r#"{"policy": "register"}"#).await;
+    let key = "/v1/tables/expecting/keys/k";
+    assert_eq!(nodes.ask("PUT", key, &[], b"old").await.status, 201);
     let expects = |condition: &str| {
         format!(
             "PUT {key} HTTP/1.1\r\nhost: localhost\r\n{condition}\r\nexpect: 100-continue\r\n\
@@ -334,6 +340,24 @@ async fn a_request_must_have_exactly_one_valid_host() {
             Some(status.to_string().as_str()),
             "{request}: {answer}"
         );
+    }
+}
+
+#[tokio::test]
+async fn no_endpoint_accepts_more_than_64_kib_of_headers() {
+    let nodes = shared_cluster();
+    for (address, line) in [
+        (nodes.http_address(0), "GET /v1/tables"),
+        (nodes.http_address(0), "POST /"),
+        (nodes.s3_address(0), "GET /"),
+    ] {
+        for (bytes, is_refused) in [(64 << 10, false), ((64 << 10) + 1, true), (100_000, true)] {
+            let head = format!("{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nx: ");
+            let request = format!("{head}{}\r\n\r\n", "x".repeat(bytes - head.len() - 4));
+            let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+            let status = super::tenants::status_after(&mut stream, &request).await;
+            assert_eq!(status == "431", is_refused, "{line} with {bytes} bytes: {status}");
+        }
     }
 }
 

@@ -4,7 +4,7 @@
 use quoit_core::random::Random;
 use quoit_ring::ConflictPolicy;
 
-use super::{Run, pick};
+use super::Run;
 use crate::features::Feature;
 use crate::plan::{Action, Table, narrow};
 use crate::workloads::{Workload, changes};
@@ -18,8 +18,6 @@ enum Usage {
     Workload(Workload),
     /// Changes of a `register` table.
     Changes,
-    /// Conditional puts in a `siblings` table.
-    Conditions,
 }
 
 pub(super) fn plan(run: &mut Run) {
@@ -42,9 +40,7 @@ pub(super) fn plan(run: &mut Run) {
         // Changes and conditions are interesting only if several clients want the same key at the same moment.
         let (key, rivals) = match usage {
             Usage::Workload(_) => (random.below(keys), 1),
-            Usage::Changes | Usage::Conditions => {
-                (contested_key(run, &table, keys, &mut random), 1 + random.below(3))
-            }
+            Usage::Changes => (contested_key(run, &table, keys, &mut random), 1 + random.below(3)),
         };
         for _ in 0..rivals {
             let action = extras.add_to(draw_action(usage, key, &mut random), &table, &mut random);
@@ -63,9 +59,6 @@ pub(super) fn plan(run: &mut Run) {
 fn usage(run: &Run, table: usize, random: &mut Random) -> Usage {
     match run.schedule.tables[table].policy {
         ConflictPolicy::Register => Usage::Changes,
-        _ if run.has(Feature::Conditions) && table + 1 == run.schedule.tables.len() => {
-            Usage::Conditions
-        }
         policy => Usage::Workload(Workload::draw(policy == ConflictPolicy::Siblings, random)),
     }
 }
@@ -85,16 +78,6 @@ fn draw_action(usage: Usage, key: u64, random: &mut Random) -> Action {
             Action::ChangeValue if random.below(4) == 0 => Action::PutIf,
             action => action,
         },
-        Usage::Conditions => {
-            let actions = [
-                Action::PutIfAbsent,
-                Action::PutIfAbsent,
-                Action::PutIf,
-                Action::Get,
-                Action::Delete,
-            ];
-            pick(&actions, random)
-        }
     }
 }
 
@@ -117,9 +100,6 @@ impl Extras {
             }
             Action::Put if self.large_values && random.below(3) == 0 => Action::PutLarge(bytes),
             Action::Replace if self.large_values && random.below(6) == 0 => {
-                Action::ReplaceLarge(bytes)
-            }
-            Action::PutIfAbsent if self.large_values && !is_register && random.below(12) == 0 => {
                 Action::ReplaceLarge(bytes)
             }
             Action::Scan if !self.scans => Action::Get,

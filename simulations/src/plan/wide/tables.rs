@@ -36,18 +36,6 @@ pub(super) fn plan(run: &mut Run) {
         });
     }
     run.schedule.tables = tables;
-    if run.has(Feature::Conditions) {
-        // Conditional puts need strict quorums. The load finds their table at the end of the list.
-        let replication = run.schedule.tables[0].replication;
-        let mut table = Table::majorities(ConflictPolicy::Siblings, replication);
-        let mut random = run.random("table of conditions");
-        table.ttl_ms = run.has(Feature::Expiry).then(|| 100 + random.below(10_000));
-        if run.has(Feature::OtherLevels) {
-            table.write = replication;
-            table.read = pick(&[table.read, replication], &mut random);
-        }
-        run.schedule.tables.push(table);
-    }
     if run.schedule.datacenters.is_some() {
         draw_datacenter_options(run, &mut random);
     }
@@ -111,8 +99,7 @@ fn for_some(
 /// Gives each table the levels of a cluster over several datacenters, and some tables a number for each datacenter.
 fn draw_datacenter_options(run: &mut Run, random: &mut Random) {
     let (count, tables) = (run.datacenter_count(), run.schedule.tables.len());
-    let (has_numbers, has_conditions) =
-        (run.has(Feature::OwnNumbers), run.has(Feature::Conditions));
+    let has_numbers = run.has(Feature::OwnNumbers);
     let has_other_levels = run.has(Feature::OtherLevels);
     let datacenters = run.schedule.datacenters.as_mut().expect("the run has datacenters");
     let certain = random.below(tables as u64) as usize;
@@ -125,7 +112,7 @@ fn draw_datacenter_options(run: &mut Run, random: &mut Random) {
             );
             numbers[random.below(count.min(2).into()) as usize] = table.replication;
         }
-        let needs_quorum = !is_no_register(table) || (has_conditions && at + 1 == tables);
+        let needs_quorum = !is_no_register(table);
         let levels = match needs_quorum {
             true => Levels { read: Level::Quorum, write: Level::Quorum },
             false => draw_levels(table, has_other_levels, random),

@@ -23,8 +23,6 @@ use crate::world::{World, objects};
 
 /// Maximum number of delays in a task, so that each ends soon after the load.
 const DELAYS_MAX: u64 = 40;
-/// Maximum lag of the hybrid time of a read behind the time by which nodes raise floors.
-const BEHIND_MS_MAX: u64 = 2_000;
 /// Maximum number of requests that a task begins at once.
 const COMMANDS_MAX: usize = 1_024;
 
@@ -34,7 +32,6 @@ pub(in crate::world) struct Link {
     pub(super) role: Role,
     delays: Delays,
     tuning: Tuning,
-    trace_ms: u64,
     commands: mpsc::Sender<Command>,
     known: watch::Sender<Known>,
     woken: Arc<Mutex<BTreeSet<u64>>>,
@@ -184,7 +181,6 @@ impl Link {
             role,
             delays,
             tuning: objects::tuning(schedule),
-            trace_ms: schedule.rarities.settle_behind_ms.saturating_sub(BEHIND_MS_MAX),
             commands,
             known: watch::Sender::default(),
             woken,
@@ -335,10 +331,6 @@ impl Runtime for Virtual {
         } else {
             self.0.tuning
         }
-    }
-
-    fn trace_ms(&self) -> u64 {
-        self.0.trace_ms
     }
 }
 

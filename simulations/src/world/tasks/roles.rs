@@ -5,7 +5,6 @@ use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::SimulatedCluster;
 
 use super::Link;
-use crate::plan::Operation;
 use crate::world::World;
 
 /// Who a task is.
@@ -20,7 +19,6 @@ pub(in crate::world) enum Role {
         node: usize,
         call: u32,
     },
-    Condition(Operation),
     Watcher,
     /// The supervisor of a node, with its jobs.
     Jobs(usize),
@@ -31,7 +29,7 @@ impl Role {
     pub(in crate::world) fn node(&self) -> Option<usize> {
         match self {
             Self::Gateway { node, .. } | Self::Jobs(node) => Some(*node),
-            Self::User | Self::Program | Self::Sdk | Self::Condition(_) | Self::Watcher => None,
+            Self::User | Self::Program | Self::Sdk | Self::Watcher => None,
         }
     }
 }
@@ -47,9 +45,6 @@ impl World {
         match (&link.role, request.message()) {
             (&Role::Gateway { call, .. }, ClientRequest::EditKey(edit)) if edit.is_repeated => {
                 self.items.retries.on_repeated(call)
-            }
-            (Role::Condition(operation), ClientRequest::Write(_)) => {
-                _ = self.ledger.on_write(operation, cluster.time_us())
             }
             (Role::Watcher, ClientRequest::ReadLane(read)) => *request = self.vary_read(read, link),
             (Role::Jobs(node), message) => {
@@ -69,16 +64,13 @@ impl World {
         request: &ClientRequest,
         outcome: &Result<Answer, OperationError>,
     ) {
-        if matches!(role, Role::Gateway { .. } | Role::Condition(_)) {
+        if matches!(role, Role::Gateway { .. }) {
             self.tally.on_outcome(outcome);
             self.last_error = outcome.as_ref().err().cloned().or(self.last_error.take());
         }
         match (role, request, outcome) {
             (Role::Gateway { call, .. }, _, Ok(Answer::Edited(edited))) => {
                 self.checks.items.on_edited(*call, edited, cluster.time_us())
-            }
-            (Role::Condition(operation), ..) => {
-                self.on_step_of_condition(cluster, operation, request, outcome)
             }
             (
                 Role::Watcher,
