@@ -202,7 +202,7 @@ async fn the_authority_of_http_clients_can_revoke_their_certificates() {
     );
     assert!(is_accepted(&shop, address).await && is_accepted(&lost, address).await);
 
-    run_ca(&format!("revoke --dir {other} {}/client.pem", path("lost").display()));
+    run_ca(&format!("revoke --file-only --dir {other} {}/client.pem", path("lost").display()));
     nodes.configure("[tls]", "revoked = '../../other/revoked.pem'");
     nodes.signal("n1", Signal::HUP);
     until_async("the certificate is refused", async || !is_accepted(&lost, address).await).await;
