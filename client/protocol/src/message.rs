@@ -33,7 +33,8 @@ pub struct Head {
     #[serde(default)]
     pub trace: Option<TraceId>,
     /// Whether the quota of the table does not apply, as for cleaning and rebuilds. Nodes believe only administrators of the whole
-    /// cluster. Set it only for a table with a quota, because older nodes cannot decode it.
+    /// cluster. A write of any client with this flag may exceed the limit of siblings, as the copy of a key must. Nodes from before
+    /// quotas cannot decode the flag.
     #[serde(default)]
     pub is_exempt: bool,
 }

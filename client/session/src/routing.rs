@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quoit_protocol::change::{ChangeId, KeyAction};
 use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction};
 use quoit_protocol::facts::{Blank, Target};
+use quoit_protocol::quota::QUOTAS_SINCE;
 use quoit_protocol::{AskNewerRecord, ClientRequest, Head, PARTS_SINCE, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
 
@@ -237,6 +238,13 @@ impl Session {
         let time = pending.accepted_time.unwrap_or(self.time);
         let time = pending.change_id.map_or(time, |change| time.max(change.begun));
         let mut message = message(now, pending, record, time);
+        if let ClientRequest::Write(Write { head, .. }) = &mut message
+            && pending.operation.retry.throttling == Throttling::Exempt
+            && self.peers.nodes[&node].version >= QUOTAS_SINCE
+        {
+            // The flag also lifts the limit of siblings, which tables without a quota have too.
+            head.is_exempt = true;
+        }
         if let ClientRequest::EditKey(edit) = &mut message
             && self.peers.nodes[&node].version < ATTEMPTS_SINCE
         {

@@ -39,6 +39,7 @@ pub enum Throttling {
     /// Waits for up to ten minutes, which do not count for its timeout. For imports and other bulk work.
     Pace,
     /// Ignores both limits of the table, if the client is an administrator of the whole cluster. For others, this is `Pace`.
+    /// Writes may also exceed the limit of siblings, so that any key can be copied.
     Exempt,
 }
 

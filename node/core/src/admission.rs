@@ -326,6 +326,7 @@ pub(crate) fn admit_write(
         out_of_line,
         expiry,
         context,
+        is_copy: write.head.is_exempt,
         level,
         tally,
     })

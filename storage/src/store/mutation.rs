@@ -34,6 +34,9 @@ pub enum Change {
         context: VersionVector,
         /// The new pair.
         version: Version,
+        /// Whether the pair is one of the siblings that a restore or an import copies. Merges may have given the original
+        /// more siblings than writers may add, so the copy has a higher limit.
+        is_copy: bool,
     },
     /// Merges a set from another replica or from a repair.
     Merge {

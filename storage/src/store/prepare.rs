@@ -28,6 +28,10 @@ use crate::stored::{Era, Flag};
 use crate::version::{Dot, Older, OutOfLineValue, SiblingSet, Version, VersionVector};
 use merging::Incoming;
 
+/// Maximum number of siblings by which the copy of a key may exceed the limit. Each coordinator enforces the limit only for
+/// the siblings that it knows, so a key can have a multiple of the limit after an outage.
+const COPIED_EXCESS_MAX: usize = 4_096;
+
 /// Maximum size of a set without its out-of-line values, which travels in one message. Each of N coordinators may add
 /// siblings without knowing of the others, so a coordinator stops at an N-th of this size.
 const MESSAGE_SET_BYTES_MAX: usize = 16 << 20;
@@ -185,7 +189,7 @@ impl Writer {
             Change::Write { .. } | Change::Collect if held.is_incomplete => {
                 Err(MutationOutcome::Incomplete)
             }
-            Change::Write { context, version } => {
+            Change::Write { context, version, .. } => {
                 let dot = version.dot;
                 let set = self.write(mutation, held, context, version.clone(), floor)?;
                 let new_values = self.new_values(key, held, &set, &[dot], values, false)?;
@@ -312,7 +316,7 @@ impl Writer {
         version: Version,
         floor: HybridTime,
     ) -> Result<SiblingSet, MutationOutcome> {
-        let Mutation { key, policy, placement, .. } = mutation;
+        let Mutation { key, policy, .. } = mutation;
         let policy = *policy;
         if !version.is_intact(key.token()) {
             return Err(MutationOutcome::Corrupt);
@@ -331,7 +335,7 @@ impl Writer {
         let written = held.set.write(policy, context, version);
         let set = written.map_err(|Older(time)| MutationOutcome::Older(time))?;
         let set = set.without_collectible(floor).packed(floor);
-        let set = self.check_limits(held, set, *placement)?;
+        let set = self.check_limits(held, set, mutation)?;
         if claims {
             // If a full disk drops the batch, `commit` retires this actor.
             self.batch.actors.insert(actor);
@@ -399,10 +403,14 @@ impl Writer {
         &self,
         before: &Held,
         after: SiblingSet,
-        placement: Placement,
+        Mutation { placement, change, .. }: &Mutation,
     ) -> Result<SiblingSet, MutationOutcome> {
         let (count, before_count) = (after.versions().len(), before.set.versions().len());
-        if count > self.options.siblings_max && count > before_count {
+        let siblings_max = match change {
+            Change::Write { is_copy: true, .. } => self.options.siblings_max + COPIED_EXCESS_MAX,
+            _ => self.options.siblings_max,
+        };
+        if count > siblings_max && count > before_count {
             return Err(MutationOutcome::TooManySiblings);
         }
         if after.vector().entries().len() > codec::ENTRIES_MAX {

@@ -101,7 +101,7 @@ impl Writer {
             Change::Write { version, .. } if self.lost_actors.contains(&version.dot.actor) => {
                 Err(MutationOutcome::Refused("an earlier write was lost: try again"))
             }
-            Change::Write { context, version } => {
+            Change::Write { context, version, .. } => {
                 self.batch.actors.insert(version.dot.actor);
                 self.fallback_actors.insert(primary, version.dot.actor);
                 let written = held.write(policy, &context, version);

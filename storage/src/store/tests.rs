@@ -105,7 +105,7 @@ fn mutation(key: &StoredKey, change: Change) -> Mutation {
 /// A write with an empty context.
 fn write(key: &StoredKey, time: u64, value: &str) -> Mutation {
     let version = version(key, time, 1, value);
-    mutation(key, Change::Write { context: VersionVector::default(), version })
+    mutation(key, Change::Write { context: VersionVector::default(), version, is_copy: false })
 }
 
 fn merge(key: &StoredKey, set: SiblingSet) -> Mutation {

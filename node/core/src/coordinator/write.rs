@@ -71,6 +71,8 @@ pub(crate) struct WriteOperation {
     out_of_line: Option<Bytes>,
     expiry: ValueExpiry,
     context: VersionVector,
+    /// Whether the write copies a sibling, and may exceed the limit of their number.
+    is_copy: bool,
     level: Level,
     tally: Tally,
     /// Number of the round. The slots of its requests contain it, so answers to earlier rounds are recognised.
@@ -124,6 +126,7 @@ pub(crate) struct WriteParts {
     pub(crate) out_of_line: Option<Bytes>,
     pub(crate) expiry: ValueExpiry,
     pub(crate) context: VersionVector,
+    pub(crate) is_copy: bool,
     pub(crate) level: Level,
     pub(crate) tally: Tally,
 }
@@ -154,6 +157,7 @@ impl WriteOperation {
             out_of_line: parts.out_of_line,
             expiry: parts.expiry,
             context: parts.context,
+            is_copy: parts.is_copy,
             level: parts.level,
             tally: parts.tally,
             round: 0,

@@ -38,7 +38,7 @@ fn a_put_in_a_siblings_table_is_merged_locally_before_it_is_sent_to_the_others()
     let mut bench = Bench::new(ConflictPolicy::Siblings);
     let set = bench.set(TIME);
     let version = set.versions()[0].clone();
-    let change = Change::Write { context: VersionVector::default(), version };
+    let change = Change::Write { context: VersionVector::default(), version, is_copy: false };
     assert_eq!(bench.put(), [bench.apply(0, change, true)]);
     // The key had another sibling. The replicas get both, and the context covers neither.
     let other = Dot { time: HybridTime(7), actor: Actor(7) };

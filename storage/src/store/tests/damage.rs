@@ -20,7 +20,7 @@ fn lived_in() -> (Rig, BTreeMap<StoredKey, SiblingSet>) {
         let seen = held.get(&key).map(|set: &SiblingSet| set.vector().clone());
         let context = seen.filter(|_| time % 3 > 0).unwrap_or_default();
         let version = version(&key, time, 1 + time % 2, &format!("{time} {}", "x".repeat(100)));
-        let outcome = rig.apply(mutation(&key, Change::Write { context, version }));
+        let outcome = rig.apply(mutation(&key, Change::Write { context, version, is_copy: false }));
         let MutationOutcome::Merged(set) = outcome else { panic!("{outcome:?}") };
         held.insert(key, codec::decode(&set).unwrap());
         if time % 7 == 0 {

@@ -117,7 +117,7 @@ fn an_unknown_pair_below_the_floor_is_refused() {
         // A newer pair in the same set does not bring the old one in.
         let seen = VersionVector::new([(Actor(1), HybridTime(5))]);
         let newer = version(&key, 11, 3, "newer");
-        rig.apply(mutation(&key, Change::Write { context: seen, version: newer }));
+        rig.apply(mutation(&key, Change::Write { context: seen, version: newer, is_copy: false }));
         let mut both = late.merge(&rig.set(&key), ConflictPolicy::Siblings);
         both = if policy(&key) == ConflictPolicy::Latest { rig.set(&key) } else { both };
         assert!(matches!(rig.apply(merge(&key, both)), MutationOutcome::Merged(_)));
@@ -138,7 +138,7 @@ fn a_superseded_dot_below_the_floor_is_merged() {
     rig.apply(merge(&key, first.clone()));
     let second = version(&key, 20, 1, "second");
     let context = first.vector().clone();
-    rig.apply(mutation(&key, Change::Write { context, version: second }));
+    rig.apply(mutation(&key, Change::Write { context, version: second, is_copy: false }));
     rig.raise_floor(10);
     assert!(matches!(rig.apply(merge(&key, first)), MutationOutcome::Merged(_)));
     assert_eq!(rig.set(&key).greatest_dot().unwrap().time, HybridTime(20));
@@ -150,7 +150,7 @@ fn a_tombstone_goes_with_its_key_and_leaves_nothing_in_the_tables() {
         let mut rig = Rig::new(1);
         rig.apply(write(&key, 5, "value"));
         let seen = VersionVector::new([(Actor(1), HybridTime(5))]);
-        let deletion = Change::Write { context: seen, version: tombstone(9, 2) };
+        let deletion = Change::Write { context: seen, version: tombstone(9, 2), is_copy: false };
         rig.apply(mutation(&key, deletion));
         let deleted = rig.set(&key);
         rig.flush();
@@ -192,7 +192,7 @@ fn a_garbage_collected_vector_entry_still_removes_the_old_pair_elsewhere() {
     }
     let context = old.vector().clone();
     let new = version(&key, 20, 2, "new");
-    one.apply(mutation(&key, Change::Write { context, version: new.clone() }));
+    one.apply(mutation(&key, Change::Write { context, version: new.clone(), is_copy: false }));
     let set = one.set(&key);
     assert_eq!(set.vector().base(), HybridTime(10));
     assert_eq!(set.vector().entries(), [(Actor(2), HybridTime(20))]);
@@ -298,7 +298,7 @@ fn an_expired_out_of_line_value_is_removed_with_its_bytes() {
     let dot = Dot { time: HybridTime(5), actor: Actor(1) };
     let long = Version::new(dot, content, Some(HybridTime(BUCKET + 1)));
     let values = vec![crate::version::OutOfLineValue { dot, bytes: value.unwrap() }];
-    let change = Change::Write { context: VersionVector::default(), version: long };
+    let change = Change::Write { context: VersionVector::default(), version: long, is_copy: false };
     rig.apply(Mutation { values, ..mutation(&key, change) });
     assert_eq!(rig.entries(), 3, "the key, its value, and its place on the garbage list");
     rig.raise_floor(2 * BUCKET - 1);

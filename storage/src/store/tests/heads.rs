@@ -5,7 +5,7 @@ use super::*;
 /// A write whose context covers everything under the key.
 fn write_over(key: &StoredKey, time: u64, text: &str, seen: u64) -> Mutation {
     let context = VersionVector::new([(Actor(1), HybridTime(seen))]);
-    mutation(key, Change::Write { context, version: version(key, time, 1, text) })
+    mutation(key, Change::Write { context, version: version(key, time, 1, text), is_copy: false })
 }
 
 /// A store whose tables are damaged under every key that has a head.
@@ -102,7 +102,8 @@ fn uncommitted_writes_leave_no_heads() {
     rig.disk.limit(None);
     // An actor makes no more dots after some of its dots were lost.
     let context = VersionVector::new([(Actor(1), HybridTime(time - 1))]);
-    let change = Change::Write { context, version: version(&key, time, 2, "after") };
+    let change =
+        Change::Write { context, version: version(&key, time, 2, "after"), is_copy: false };
     let after = rig.apply(mutation(&key, change));
     assert!(matches!(after, MutationOutcome::Merged(_)), "{after:?} over {before:?}");
     let held = match rig.read(&key) {

@@ -211,7 +211,7 @@ impl Model {
             _ => held.vector().clone(),
         };
         match kind % 4 {
-            0 | 1 => mutation(key, Change::Write { context, version }),
+            0 | 1 => mutation(key, Change::Write { context, version, is_copy: false }),
             2 => {
                 if let Ok(set) = remote.write(policy(key), &context, version) {
                     *remote = set;
@@ -318,7 +318,7 @@ fn expect(
         Change::Write { version, .. } if version.dot.time <= floor => {
             return Err(MutationOutcome::Older(floor));
         }
-        Change::Write { context, version } => {
+        Change::Write { context, version, .. } => {
             let set = held
                 .write(policy, context, version.clone())
                 .map_err(|older| MutationOutcome::Older(older.0))?

@@ -22,7 +22,10 @@ pub(super) fn write_long(
     actor: u64,
 ) -> Mutation {
     let (version, value) = long(key, time, actor);
-    Mutation { values: vec![value], ..mutation(key, Change::Write { context, version }) }
+    Mutation {
+        values: vec![value],
+        ..mutation(key, Change::Write { context, version, is_copy: false })
+    }
 }
 
 pub(super) fn rig() -> Rig {
@@ -74,7 +77,7 @@ fn out_of_line_values_are_added_and_removed_with_their_dots_through_crashes_and_
     check_whole(&rig, &key, &[(2, 2), (3, 1)]);
     let seen = VersionVector::new([(Actor(1), HybridTime(3)), (Actor(2), HybridTime(2))]);
     let short = version(&key, 4, 1, "short");
-    rig.apply(mutation(&key, Change::Write { context: seen, version: short }));
+    rig.apply(mutation(&key, Change::Write { context: seen, version: short, is_copy: false }));
     assert_eq!(values_kept(&rig), 0);
     for _ in 0..2 {
         rig = rig.crash();

@@ -16,7 +16,17 @@ fn siblings(key: &StoredKey, count: u64, bytes: usize) -> SiblingSet {
 }
 
 fn write_under(key: &StoredKey, context: VersionVector, version: Version) -> Mutation {
-    mutation(key, Change::Write { context, version })
+    mutation(key, Change::Write { context, version, is_copy: false })
+}
+
+#[test]
+fn the_copy_of_a_key_may_have_more_siblings_than_writers_may_add() {
+    let mut rig = Rig::new(1);
+    let key = siblings_key();
+    rig.apply(merge(&key, siblings(&key, 9, 5)));
+    let version = version(&key, 100, 1, "copied");
+    let copy = Change::Write { context: VersionVector::default(), version, is_copy: true };
+    assert!(matches!(rig.apply(mutation(&key, copy)), MutationOutcome::Merged(_)));
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn a_coordinated_write_replaces_what_its_context_covers_and_keeps_the_rest() {
     let (mut rig, key) = (rig(), siblings_key());
     let write = |context: &VersionVector, time, actor| {
         let version = version(&key, time, actor, "v");
-        mutation(&key, Change::Write { context: context.clone(), version })
+        mutation(&key, Change::Write { context: context.clone(), version, is_copy: false })
     };
     take(&mut rig, 1, write(&VersionVector::default(), 3, 1));
     take(&mut rig, 1, write(&VersionVector::default(), 4, 2));
@@ -181,7 +181,7 @@ fn an_actor_whose_dot_was_damaged_makes_no_more_dots_as_a_fallback() {
         let (mut rig, key) = (rig(), siblings_key());
         let write = |time, actor| {
             let (context, version) = (VersionVector::default(), version(&key, time, actor, "v"));
-            mutation(&key, Change::Write { context, version })
+            mutation(&key, Change::Write { context, version, is_copy: false })
         };
         assert!(matches!(take(&mut rig, 1, write(3, 1)).0, MutationOutcome::Merged(_)));
         rig.flush();

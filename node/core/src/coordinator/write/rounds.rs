@@ -59,7 +59,8 @@ impl WriteOperation {
             ConflictPolicy::Siblings => {
                 self.new_context = None;
                 let context = writes_of(&self.context);
-                self.merge_locally(Change::Write { context, version }, true, turn, hints);
+                let change = Change::Write { context, version, is_copy: self.is_copy };
+                self.merge_locally(change, true, turn, hints);
             }
             ConflictPolicy::Register => unreachable!("`register` tables have rounds of their own"),
         }

@@ -137,9 +137,11 @@ impl Cluster {
                 let set = SiblingSet::of(version.clone());
                 Change::Merge { set, rebuild: false, authority: None }
             }
-            ConflictPolicy::Siblings => {
-                Change::Write { context: seen.vector().clone(), version: version.clone() }
-            }
+            ConflictPolicy::Siblings => Change::Write {
+                context: seen.vector().clone(),
+                version: version.clone(),
+                is_copy: false,
+            },
         };
         match self.rigs[at].apply(mutation(key, change)) {
             MutationOutcome::Merged(_) => {
