@@ -3,6 +3,7 @@
 //! A feed or an index refuses some values, but a table may hold such values from before it was tracked. So a feed or an index that
 //! could refuse a value is created after the data. Then no value is lost, and the same command continues after an interruption.
 
+mod options;
 pub(crate) mod text;
 
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use quoit_ring::tracking::{
 };
 use quoit_ring::{ClusterRecord, Table, TableId, WallTime};
 
+use self::options::Options;
 use crate::command;
 use crate::failure::CommandError;
 use crate::output::note;
@@ -26,12 +28,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const HINDRANCE_MAX: Duration = Duration::from_secs(20);
 
 /// The feed, the indexes and the point-in-time recovery of a table, without their contents, and whether its keys are ordered.
+/// Those of an export also have the options of its table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Definitions {
     feed: Option<FeedOptions>,
     indexes: Vec<IndexDefinition>,
     recovery_ms: Option<u64>,
     is_ordered: bool,
+    options: Option<Options>,
 }
 
 impl Definitions {
@@ -49,12 +53,37 @@ impl Definitions {
             indexes: table.indexes().iter().map(|it| it.definition.clone()).collect(),
             recovery_ms: table.history().map(|history| history.period_ms),
             is_ordered: table.kind() == TableKind::Ordered,
+            options: None,
+        }
+    }
+
+    /// Adds the options of a table.
+    pub(crate) fn with_options_of(self, table: &Table) -> Self {
+        Self { options: Some(Options::of(table)), ..self }
+    }
+
+    /// A table with the options, if these are known.
+    pub(crate) fn table(&self, name: &str) -> Option<Table> {
+        self.options.as_ref().map(|options| options.table(name))
+    }
+
+    /// Adds the feed, the indexes and the recovery of `other` that these definitions lack.
+    pub(crate) fn or(mut self, mut other: Self) -> Self {
+        other.indexes.retain(|index| self.indexes.iter().all(|it| it.name != index.name));
+        self.indexes.append(&mut other.indexes);
+        Self {
+            feed: self.feed.or(other.feed),
+            recovery_ms: other.recovery_ms.max(self.recovery_ms),
+            ..self
         }
     }
 
     /// Whether there is no feed, no index, no point-in-time recovery and no order.
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.feed.is_none()
+            && self.indexes.is_empty()
+            && self.recovery_ms.is_none()
+            && !self.is_ordered
     }
 
     pub(crate) fn is_ordered(&self) -> bool {
@@ -88,7 +117,11 @@ impl Definitions {
 
     /// What a new table with this policy is created with: its feed, which then has an event for each value. But a feed limits
     /// the size of the values in a `register` table, so it has to wait if the cluster takes larger ones.
-    pub fn at_creation(&self, client: &Client, policy: ConflictPolicy) -> Vec<TrackingChange> {
+    pub(crate) fn at_creation(
+        &self,
+        client: &Client,
+        policy: ConflictPolicy,
+    ) -> Vec<TrackingChange> {
         let takes_larger = client.limits().value_bytes_max as usize > TRACKED_VALUE_BYTES_MAX;
         let may_refuse = takes_larger && policy == ConflictPolicy::Register;
         self.feed.iter().filter(|_| !may_refuse).cloned().map(TrackingChange::EnableFeed).collect()
@@ -149,25 +182,33 @@ impl Definitions {
                 table.name
             ));
         }
-        (Self { feed, indexes, recovery_ms, is_ordered: false }, left_out)
+        (Self { feed, indexes, recovery_ms, is_ordered: false, options: None }, left_out)
     }
 
-    /// Gives a table that has its data the parts that it lacks. [`Definitions::wait`] waits until they are active.
+    /// Gives a table that has its data the parts that it lacks. [`Definitions::wait`] waits until they are active. Messages
+    /// call the table `name`.
     ///
     /// # Errors
     /// The nodes have refused the change, or could not be reached.
-    pub async fn complete(&self, client: &Client, name: &str) -> Result<(), CommandError> {
+    pub(crate) async fn complete(
+        &self,
+        client: &Client,
+        stored: &str,
+        name: &str,
+    ) -> Result<(), CommandError> {
         if self.is_empty() {
             return Ok(());
         }
         client.refresh_record().await?;
-        let (missing, left_out) = self.missing_in(client.table(name).await?.definition());
+        let table =
+            Table { name: name.to_owned(), ..client.table(stored).await?.definition().clone() };
+        let (missing, left_out) = self.missing_in(&table);
         left_out.iter().for_each(|sentence| note(sentence));
         if missing.is_empty() {
             return Ok(());
         }
         let parts = missing.parts_text();
-        client.change_tracking(name, missing.changes()).await.map_err(|error| {
+        client.change_tracking(stored, missing.changes()).await.map_err(|error| {
             CommandError::from(error)
                 .prefixed(&format!("the table {name} has its data, and is to get {parts}"))
                 .advised("--untracked leaves out feeds and indexes")
@@ -181,7 +222,7 @@ impl Definitions {
 
     /// Waits until the feeds and indexes of these tables are active, and shows the progress. The nodes do the work, so this
     /// ends early, with a note, if they are kept from it or cannot be reached.
-    pub async fn wait(client: &Client, names: &[&str]) {
+    pub(crate) async fn wait(client: &Client, names: &[&str]) {
         let (mut lines, mut hindered_since) = (Lines::delayed(), None);
         let why = loop {
             let Ok(record) = client.refresh_record().await else {

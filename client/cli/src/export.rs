@@ -29,8 +29,9 @@ use writer::{ExportWriter, is_pipe_or_device, is_standard_output};
 /// by key. If the keys of the imported file ascend in that order and each occurs once, the export is the same file,
 /// byte for byte. Otherwise it has the last line of each key. Writes during an export may be in it or not.
 ///
-/// The format `jsonl` writes the keys too: `quoit import --restore` restores the items of such a file. If the table
-/// has a feed or indexes, the first line has their definitions.
+/// The format `jsonl` writes the keys too: `quoit import --restore` restores the items of such a file. With --output, the
+/// first line defines the table: its options, its feed and its indexes. Standard output has that line only if the table has more
+/// than options. Otherwise the export prints an import command that names them.
 ///
 /// The format `dynamodb-json` is that of DynamoDB's exports to S3. `quoit import` and DynamoDB's import read it.
 #[derive(Debug, Args)]
@@ -56,7 +57,7 @@ pub struct ExportArguments {
     /// End the last line without a newline.
     #[arg(long)]
     no_final_newline: bool,
-    /// Leave out the line with the definitions of the feed and the indexes.
+    /// Leave out the line that defines the table, its feed and its indexes.
     #[arg(long)]
     untracked: bool,
     /// Memory for sorting, in MiB. Larger tables are sorted with temporary files.
@@ -118,10 +119,14 @@ pub(crate) async fn run(
     let (format, order) = arguments.layout(&notation)?;
     let file = arguments.file();
     let mut writer = ExportWriter::create(file, arguments.header_line.as_deref())?;
-    let definitions = Some(Definitions::of(table.definition()))
+    let tracking = Some(Definitions::of(table.definition()))
         .filter(|it| !it.is_empty() && !arguments.untracked);
-    // Other programs read the other formats, so these have nothing but items.
-    if let (Some(definitions), ExportFormat::Jsonl) = (&definitions, format) {
+    let definitions = tracking.clone().unwrap_or_default().with_options_of(table.definition());
+    // Other programs read the other formats, and pipes, so these have nothing but items as far as possible.
+    let has_line = format == ExportFormat::Jsonl
+        && !arguments.untracked
+        && (file.is_some() || tracking.is_some());
+    if has_line {
         writer.write_text(definitions.line().as_bytes())?;
     }
     let mut tally = Tally::default();
@@ -156,29 +161,30 @@ pub(crate) async fn run(
     let seconds = progress.seconds();
     progress.finish();
     let policy = table.definition().options.policy;
-    let flags = match notation.schema() {
-        Some(schema) => Some(schema_flags(
-            schema,
-            definitions.as_ref().filter(|_| format != ExportFormat::Jsonl),
-        )),
-        None => (format == ExportFormat::Jsonl).then(|| format!("--policy {policy} --restore")),
-    };
-    let restore = flags.map(|flags| restore_command(&options.program(), name, &flags, file));
-    tally.report(arguments, (policy, definitions.as_ref()), restore.as_deref(), seconds, output)?;
+    let is_restorable = format == ExportFormat::Jsonl || notation.schema().is_some();
+    let flags = import_flags(notation.schema(), Some(&definitions).filter(|_| !has_line));
+    let restore = is_restorable.then(|| restore_command(&options.program(), name, &flags, file));
+    tally.report(arguments, (policy, tracking.as_ref()), restore.as_deref(), seconds, output)?;
+    if !is_restorable && (tally.with_siblings > 0 || tally.has_expiry) {
+        note(
+            "the format raw has no times of expiry, and does not say which values are siblings: to copy the table, use --format jsonl",
+        );
+    }
     tally.check_complete()
 }
 
 /// The options with which an import creates a table with this schema, and with the definitions that the file lacks.
-fn schema_flags(schema: &TableSchema, definitions: Option<&Definitions>) -> String {
+fn import_flags(schema: Option<&TableSchema>, definitions: Option<&Definitions>) -> String {
     let flags = [
-        ("--key", Some(schema.keys.partition.to_string())),
-        ("--sort", schema.keys.sort.as_ref().map(ToString::to_string)),
-        ("--ttl-attribute", schema.expiry_attribute.clone()),
+        ("--key", schema.map(|it| it.keys.partition.to_string())),
+        ("--sort", schema.and_then(|it| it.keys.sort.as_ref()).map(ToString::to_string)),
+        ("--ttl-attribute", schema.and_then(|it| it.expiry_attribute.clone())),
         ("--definitions", definitions.map(ToString::to_string)),
     ];
     let flags =
         flags.iter().filter_map(|(flag, value)| Some(command::option(flag, value.as_ref()?)));
-    safe_text(&flags.collect::<Vec<_>>().join(" ")).into_owned()
+    let restore = schema.is_none().then(|| "--restore".to_owned());
+    safe_text(&Vec::from_iter(restore.into_iter().chain(flags)).join(" ")).into_owned()
 }
 
 /// The command that restores the items of an export. `flags` describe the table and the file.
@@ -229,6 +235,8 @@ struct Tally {
     bytes: u64,
     with_siblings: u64,
     with_line_ends: u64,
+    /// Whether any value will expire.
+    has_expiry: bool,
     /// Keys with more siblings than one answer of the cluster can hold. The others are not in the export.
     incomplete: u64,
     /// The first of these keys.
@@ -240,6 +248,7 @@ impl Tally {
         self.items += 1;
         self.values += item.siblings.len() as u64;
         self.with_siblings += u64::from(item.siblings.len() > 1);
+        self.has_expiry |= item.siblings.iter().any(|value| value.expires.is_some());
         // The context of a complete item covers its values, so it is never empty.
         if item.context.is_none() || item.context.is_partial() {
             self.incomplete += 1;

@@ -33,14 +33,13 @@ mod writer;
 
 use std::time::Duration;
 
-use quoit_client::{Client, ConflictPolicy, Table};
+use quoit_client::{Client, ConflictPolicy};
 
 use crate::arguments::ConnectionOptions;
-use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::Progress;
-use crate::restoration::{COUNTERS_GO_BACK, Restoration};
+use crate::restoration::{COUNTERS_GO_BACK, Destinations, Restoration};
 
 pub use arguments::{Format, ImportArguments, OnError};
 pub use columns::{Column, ColumnError};
@@ -60,17 +59,16 @@ pub(crate) async fn run(
     options: &ConnectionOptions,
     output: Output,
 ) -> Result<(), CommandError> {
+    let lead_ms = Restoration::clock_lead_ms(client);
     // Open the file first, so that a wrong path does not leave a new table behind.
     let opened = Opened::new(arguments)?;
     let existing = table::find(client, arguments).await?;
-    let schema =
-        items::schema_for(arguments, existing.as_ref().map(Table::definition), opened.sample())?;
-    let definitions = table::definitions(
-        client,
-        arguments,
-        opened.definitions(),
-        (existing.as_ref(), schema.as_ref()),
-    )?;
+    let written = arguments.definitions.clone().or(opened.definitions()).unwrap_or_default();
+    let exported = written.table(&arguments.table);
+    let takes_options = arguments.choice.replaces() && exported.is_some();
+    let kept = existing.as_ref().filter(|_| !takes_options).map(|it| it.definition().clone());
+    let exported_schema = exported.as_ref().and_then(|it| it.schema.as_deref());
+    let schema = items::schema_for(arguments, kept.as_ref(), opened.sample(), exported_schema)?;
     let key_bytes_max = client.limits().key_bytes_max as usize;
     let (mut plan, total_bytes) = Plan::new(opened, arguments, schema.as_ref(), key_bytes_max)?;
     let (mut left_out, mut may_be_export) = (Vec::new(), false);
@@ -86,21 +84,26 @@ pub(crate) async fn run(
     if existing.is_none() && arguments.on_error == OnError::Stop {
         plan.check_first_item(arguments)?;
     }
-    let table = match existing {
-        Some(table) => table,
-        None => table::create(client, arguments, (schema, &definitions), may_be_export).await?,
+    let lacks_options =
+        existing.is_none() && exported.is_none() && (may_be_export || schema.is_some());
+    let original = table::original(client, arguments, &written, existing, kept.as_ref(), schema)?;
+    let mut destinations =
+        table::destinations(client, arguments, &original, exported.is_some()).await?;
+    let is_staged = destinations.are_staged();
+    let table = match destinations.open(original).await {
+        Ok(destination) => destination.table.clone(),
+        Err(error) => {
+            destinations.abandon().await;
+            return Err(error);
+        }
     };
-    let has_items = table.schema().is_some();
-    let policy = table.definition().options.policy;
-    if let Some(wanted) = arguments.policy.filter(|wanted| *wanted != policy) {
-        return Err(CommandError::BadInput(format!(
-            "the table {} has the policy {policy}, not {wanted}, and nothing was imported: name another table",
-            arguments.table
-        )));
+    if lacks_options {
+        table::note_defaults(&arguments.table, &table);
     }
-    if may_be_export && policy == ConflictPolicy::Register {
+    if may_be_export && table.definition().options.policy == ConflictPolicy::Register {
         note(COUNTERS_GO_BACK);
     }
+    let has_items = table.schema().is_some();
     let table = arguments
         .levels
         .apply(table)
@@ -108,29 +111,32 @@ pub(crate) async fn run(
         .idempotent(true);
 
     let mut progress = Progress::new("import", total_bytes);
-    let lead_ms = Restoration::clock_lead_ms(client);
-    let restoration = Restoration::new(table, lead_ms);
+    let restoration = Restoration::new(table, lead_ms, client.limits());
     let mut writer =
         Writer::new(restoration.clone(), arguments.in_flight.into(), arguments.on_error);
     writer.lead_ms = lead_ms;
     writer.prints_notes = !output.is_json();
+    writer.is_staged = is_staged;
     let mut result = plan.run(&mut writer, &mut progress).await;
     let seconds = progress.seconds();
     progress.finish();
-    let name = restoration.table().name();
-    if result.is_ok() && !definitions.is_empty() {
-        match definitions.complete(client, name).await {
-            Ok(()) => Definitions::wait(client, &[name]).await,
-            Err(error) => result = Err(error),
-        }
+    if result.is_ok() {
+        result = conclude(&mut destinations).await.and(result);
     }
+    destinations.abandon().await;
     let report = Report {
         tally: writer.tally,
         seconds,
         left_out,
         has_items,
         has_inexact_expiry: restoration.is_inexact(),
+        is_staged,
         result,
     };
     report.show(arguments, options, output)
+}
+
+async fn conclude(destinations: &mut Destinations) -> Result<(), CommandError> {
+    destinations.complete(&[]).await?;
+    destinations.publish().await
 }

@@ -1,13 +1,26 @@
 //! Gives a key exactly the values that it once had: all siblings, each with its time of expiry. `quoit import` does
-//! this with the lines of a file, `quoit restore` with the rows of a snapshot.
+//! this with the lines of a file, `quoit restore` with the rows of a snapshot. [`Destinations`] has the tables that both write to.
+
+mod choice;
+mod creation;
+mod destinations;
+mod staging;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quoit_client::{ConflictPolicy, Context, Expiry, FailureCode, Key, Table, Value, WriteError};
+use quoit_client::{
+    ConflictPolicy, Context, Expiry, FailureCode, Key, Limits, Profile, Table, Throttling, Value,
+    WriteError,
+};
 
 use crate::clock::now_ms;
+
+pub use choice::Choice;
+pub(crate) use destinations::has_keys;
+pub use destinations::{Destination, Destinations, Original};
+pub use staging::is_staged;
 
 /// Maximum number of times that the values of a key are written. If the client has sent one of several siblings
 /// twice, the key may hold it twice, and all are written again.
@@ -58,6 +71,7 @@ struct KnownNodes {
     is_inexact: AtomicBool,
     /// How far the clock of this machine is ahead of the nodes.
     lead_ms: u64,
+    limits: Limits,
 }
 
 /// The table that is written to: one in a cluster or, in tests, one in memory.
@@ -117,8 +131,8 @@ impl Restoration {
 
     /// Creates a restoration into this table, with the levels and other settings of the handle. Values expire by the clock of the
     /// nodes, which is `lead_ms` behind that of this machine.
-    pub fn new(table: Table, lead_ms: u64) -> Self {
-        Self { table, nodes: Arc::new(KnownNodes { lead_ms, ..KnownNodes::default() }) }
+    pub fn new(table: Table, lead_ms: u64, limits: Limits) -> Self {
+        Self { table, nodes: Arc::new(KnownNodes { lead_ms, limits, ..KnownNodes::default() }) }
     }
 
     /// The table.
@@ -145,11 +159,20 @@ impl Restoration {
         values: &[StoredValue],
         reads_first: bool,
     ) -> Result<bool, WriteError> {
+        if self.nodes.are_too_many(values) {
+            let exempt = self.table.with_profile(&Profile::new().throttling(Throttling::Exempt));
+            return self.nodes.replace(&exempt, key, values, reads_first).await;
+        }
         self.nodes.replace(&self.table, key, values, reads_first).await
     }
 }
 
 impl KnownNodes {
+    /// Whether a key has more siblings than writers may add. Both sides of an outage can fill a key up to the limit.
+    fn are_too_many(&self, values: &[StoredValue]) -> bool {
+        values.len() > usize::from(self.limits.siblings_max)
+    }
+
     async fn replace(
         &self,
         table: &impl Target,
@@ -162,6 +185,8 @@ impl KnownNodes {
         if values.is_empty() {
             return Ok(false);
         }
+        let bytes: usize = values.iter().map(|value| value.bytes.len()).sum();
+        let is_too_large = values.len() > 1 && bytes > self.limits.set_bytes_max as usize;
         for round in 0..ROUNDS_MAX {
             let mut context = Context::none();
             if reads_first {
@@ -173,10 +198,20 @@ impl KnownNodes {
                     context = covering;
                 }
             }
+            if is_too_large {
+                // The first write would replace what the key holds, and a later one would be refused.
+                let message = format!(
+                    "the siblings of the key have {bytes} bytes, which exceeds limits.set_bytes_max"
+                );
+                return Err(WriteError::TooManySiblings { message });
+            }
             // If the key has more siblings than one answer can hold, the others must be replaced as well.
             let mut is_done = !context.is_partial();
-            for value in &values {
-                // All values have the same context. So each replaces what was read, but not the other new values.
+            for (index, value) in values.iter().enumerate() {
+                // The context replaces what was read, but not the other new values. Older nodes refuse siblings beyond their
+                // limit. If there are that many, only the last one replaces anything, so that a refusal loses no value.
+                let replaces = !self.are_too_many(&values) || index + 1 == values.len();
+                let context = if replaces { context.clone() } else { Context::none() };
                 let may_be_there_twice = self.put(table, key, value, &context).await?;
                 is_done &= !may_be_there_twice;
             }

@@ -43,6 +43,14 @@ impl Volumes {
         Ok(self.catalog().await?.0.images)
     }
 
+    /// Fails if any volume seems to have a writer.
+    pub async fn check_all_unused(&self) -> Result<(), Error> {
+        for (name, image) in self.images().await? {
+            self.check_unused(&name, image).await?;
+        }
+        Ok(())
+    }
+
     /// Creates a volume of zeros. If one with this name and this size exists, nothing changes.
     pub async fn create(&self, name: &str, size_bytes: u64) -> Result<Image, Error> {
         check_name(name).and(check_size(size_bytes))?;

@@ -1,5 +1,5 @@
-//! The clock by which the values of a snapshot expire. By a host's clock that is ahead, a restore would leave out live values, and
-//! `--exact` would delete them. A clock that is behind does no harm, because the nodes hide expired values.
+//! The clock by which the values of a snapshot expire. By a host's clock that is ahead, a restore would leave out live values.
+//! A clock that is behind does no harm, because the nodes hide expired values.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

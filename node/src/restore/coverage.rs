@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use quoit_admin::shortages_of_parts;
 use quoit_cli::Shortage;
-use quoit_client::Key;
 use quoit_ring::{ClusterRecord, Companion, NodeId, Table, TableId, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
@@ -54,10 +53,10 @@ impl Copies {
     }
 }
 
-/// The stored tables that the restore of one table reads, ascending.
-pub(super) fn tables_for(record: &ClusterRecord, table: &Table) -> Vec<TableId> {
-    let mut ids: Vec<TableId> = with_contents(table).collect();
-    if table.has_transactions() {
+/// The stored tables that the restore of these tables reads, ascending.
+pub(super) fn tables_for(record: &ClusterRecord, tables: &[Table]) -> Vec<TableId> {
+    let mut ids: Vec<TableId> = tables.iter().flat_map(with_contents).collect();
+    if tables.iter().any(Table::has_transactions) {
         // The decision about an intent may lie beside any table with transactions.
         ids.extend(record.tables.iter().filter_map(|it| it.decisions));
         ids.extend(record.retired_tables().map(|it| it.id));
@@ -93,22 +92,6 @@ fn shortages_with_gaps(
         !has_gap(node, vnode)
             && sources.iter().any(|it| it.node == node && it.frozen.is_trusted(vnode, placement))
     })
-}
-
-/// Whether all replicas of a key have a folder that counts for it.
-pub(super) fn has_all_copies(
-    sources: &[Source],
-    record: &ClusterRecord,
-    table: &Table,
-    key: &Key,
-) -> bool {
-    let token = record.token(&key.partition);
-    let Ok(key) = StoredKey::new(token, table.id, &key.partition, &key.sort) else { return true };
-    let vnode = record.vnodes.vnode_of(token);
-    let counts =
-        |it: &Source| it.frozen.is_trusted(vnode, table.placement()) && !it.frozen.is_in_gap(&key);
-    let mut replicas = record.primaries(vnode, table.placement());
-    replicas.all(|node| sources.iter().any(|it| it.node == node && counts(it)))
 }
 
 /// The replicas of a table that have a gap, ascending.

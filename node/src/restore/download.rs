@@ -46,12 +46,12 @@ impl DownloadOptions {
         }
     }
 
-    /// Downloads the backup, or what `table` needs of it, into `directory`, and returns the folders of its parts. Blocks.
+    /// Downloads the backup, or what `tables` need of it, into `directory`, and returns the folders of its parts. Blocks.
     pub(super) fn download(
         &self,
         destination: &Destination,
         allows_missing: bool,
-        table: Option<&str>,
+        tables: &[String],
         directory: &Path,
     ) -> Result<Vec<PathBuf>, CommandError> {
         let time = if let Some(Which::At(time)) = self.backup { Some(time) } else { None };
@@ -68,13 +68,14 @@ impl DownloadOptions {
                 name_of(*last)
             ));
         }
-        match table {
-            Some(name) => backup.keep_tables(|record| {
-                record.table(&stored_name(name)).map_or_else(Vec::new, |it| tables_for(record, it))
+        match tables {
+            [] => check_space(directory, listed.bytes)?,
+            names => backup.keep_tables(|record| {
+                let named = names.iter().filter_map(|name| record.table(&stored_name(name)));
+                tables_for(record, &Vec::from_iter(named.cloned()))
             }),
-            None => check_space(directory, listed.bytes)?,
         }
-        let total = (table.is_none() && listed.unusable.is_empty()).then_some(listed.bytes);
+        let total = (tables.is_empty() && listed.unusable.is_empty()).then_some(listed.bytes);
         let progress = Mutex::new((Progress::new("download", total), 0));
         let lock = || progress.lock().unwrap_or_else(PoisonError::into_inner);
         let downloaded = download(&series, backup, wanted, &directory.join("parts"), &|bytes| {

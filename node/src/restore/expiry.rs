@@ -49,7 +49,7 @@ impl Expiries {
     }
 
     /// Whether the values of a table expire by their contents, and not as they were stored.
-    pub(super) fn needs_bytes(&self, table: TableId) -> bool {
+    fn needs_bytes(&self, table: TableId) -> bool {
         self.renewed.contains_key(&table)
     }
 

@@ -28,8 +28,8 @@ pub(super) struct Folders {
     snapshots: Vec<(NodeId, Snapshot)>,
     /// The newest cluster record in the folders.
     pub(super) record: ClusterRecord,
-    /// The only table that is restored, if the command names one.
-    pub(super) only: Option<Table>,
+    /// The only tables that are restored, if the command names any.
+    pub(super) only: Option<Vec<Table>>,
     /// The files that the verification has found damaged or missing.
     damaged: Vec<FileDamage>,
     /// Number of folders that are left out, because their manifests cannot be read.
@@ -145,7 +145,7 @@ impl Folders {
         let short = self.record.tables.iter().find(|table| table.name == shortage.table);
         short.is_none_or(|short| {
             let may_decide = short.has_transactions() || self.record.is_retired(short);
-            short.id == only.id || (only.has_transactions() && may_decide)
+            only.iter().any(|it| short.id == it.id || (it.has_transactions() && may_decide))
         })
     }
 
@@ -172,7 +172,7 @@ impl Folders {
 
     /// The stored tables that are read; `None` for all.
     fn stored_tables(&self) -> Option<Vec<TableId>> {
-        self.only.as_ref().map(|table| coverage::tables_for(&self.record, table))
+        self.only.as_ref().map(|tables| coverage::tables_for(&self.record, tables))
     }
 
     /// Reads every file that is needed, compares it with its checksum, and names the damaged ones.

@@ -12,8 +12,7 @@ pub(super) fn restored_setting(setting: &str, text: &str) -> String {
 }
 
 /// What the operator must know about the rules of a target. An existing bucket keeps its rules, which concern other objects too.
-pub(super) fn warning(was: &Table, target: &Table) -> Option<String> {
-    let name = &target.name;
+pub(super) fn warning(was: &Table, target: &Table, name: &str) -> Option<String> {
     let present = rules_of(target)?;
     if let Some(enabled) = Suspension::of(present) {
         return Some(format!(

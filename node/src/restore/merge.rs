@@ -7,7 +7,7 @@ use quoit_client::Key;
 use quoit_client::objects::ObjectInfo;
 use quoit_core::decision::key_of;
 pub(super) use quoit_core::restore::{Found, MergeError, Source, value_of};
-use quoit_core::restore::{Gathered, Keys, bytes_of, known, look_up, pairs};
+use quoit_core::restore::{Gathered, Keys, bytes_of, known, pairs};
 use quoit_ring::TableKind;
 use quoit_ring::{ClusterRecord, HybridTime, TableId};
 use quoit_storage::layout::StoredKey;
@@ -156,30 +156,6 @@ impl<'a> Merge<'a> {
         });
         decision.iter().chain([&gathered.key]).any(|key| copies.lack(sources, record, key))
     }
-}
-
-/// Whether the snapshot has a live value for a key.
-pub(super) fn is_live(
-    sources: &[Source],
-    record: &ClusterRecord,
-    table: &quoit_ring::Table,
-    key: &Key,
-    expiries: &Expiries,
-    now: HybridTime,
-) -> Result<bool, MergeError> {
-    let Some(gathered) = look_up(sources, record, table.id, key)? else { return Ok(false) };
-    // If the snapshot's value is lost, the key counts as live, so that the restore does not delete its present value.
-    let Some(pairs) = pairs(sources, record, table, &gathered)? else { return Ok(true) };
-    let mut versions = pairs.iter();
-    let Some(version) = versions.find(|it| expiries.may_be_live(table.id, it, now)) else {
-        return Ok(false);
-    };
-    // Tables whose values expire by their contents have one value for each key.
-    let bytes = match expiries.needs_bytes(table.id) {
-        true => bytes_of(sources, &gathered, version)?,
-        false => None,
-    };
-    Ok(bytes.is_none_or(|bytes| expiries.of(table.id, version, &bytes, now).is_some()))
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quoit_cli::{
-    COUNTERS_GO_BACK, CommandError, Definitions, INEXACT_EXPIRY, Output, bytes_text, count_of,
-    count_text, note, rate,
+    COUNTERS_GO_BACK, CommandError, Definitions, Destinations, INEXACT_EXPIRY, Output, bytes_text,
+    count_of, count_text, note, rate,
 };
 use quoit_ring::access::Access;
 use quoit_ring::{ConflictPolicy, Table, TableId, WallTime};
@@ -37,11 +37,16 @@ pub(super) struct Report {
     pub(super) tallies: BTreeMap<TableId, Tally>,
     pub(super) counts: MergeCounts,
     pub(super) refusals: Refusals,
-    pub(super) deleted: u64,
     pub(super) seconds: f64,
-    /// Whether the snapshot's cluster record has access rules, which a restore leaves out without `--access`.
+    /// Whether the snapshot's cluster record has roles or tokens, which a restore leaves out without `--access`.
     has_access_rules: bool,
     pub(super) has_restored_access: bool,
+    /// Whether the tables get their names only when all are whole.
+    pub(super) is_staged: bool,
+    /// Whether they have got them.
+    pub(super) is_published: bool,
+    /// Whether the user accepts that the values are missing which no folder has.
+    pub(super) allows_missing: bool,
     /// Whether a table was created.
     pub(super) created: bool,
     /// Whether this is a dry run, which writes nothing.
@@ -63,7 +68,8 @@ impl Report {
             warnings,
             tables,
             into: into.map(str::to_owned),
-            has_access_rules: folders.record.access() != Access::NONE,
+            has_access_rules: Access { revoked: Vec::new(), ..folders.record.access().clone() }
+                != *Access::NONE,
             ..Self::default()
         }
     }
@@ -81,6 +87,41 @@ impl Report {
         self.tables
             .iter()
             .any(|table| table.options.policy == ConflictPolicy::Register && !table.names_data())
+    }
+
+    fn is_discarded(&self) -> bool {
+        self.is_staged && !self.is_published
+    }
+
+    /// Fails if keys are known to be missing, so that staged tables would be no state that has existed.
+    pub(super) fn check_whole(&self) -> Result<(), CommandError> {
+        let others = "--merge restores all other keys";
+        if self.is_partial {
+            return Err(CommandError::BadInput(format!(
+                "keys of {} have too few intact copies: add intact folders, or restore what is left of these keys with \
+                 --allow-missing; {others}",
+                self.at_risk.join(", ")
+            )));
+        }
+        if let Some(first) = &self.refusals.first {
+            return Err(CommandError::BadInput(format!(
+                "{} could not be restored, such as the {first}; compare the [limits] of the nodes with the former ones; {others}",
+                count_of(self.refusals.count, "key")
+            )));
+        }
+        if !self.unpublished.is_empty() {
+            let tables = count_of(self.unpublished.len() as u64, "table");
+            return Err(CommandError::NotDone(format!(
+                "the volumes of {tables} cannot be restored; {others}"
+            )));
+        }
+        if self.counts.lost > 0 && !self.allows_missing {
+            return Err(CommandError::NotDone(format!(
+                "{} had a value that is damaged in every folder; --allow-missing restores all other keys",
+                count_of(self.counts.lost, "key")
+            )));
+        }
+        Ok(())
     }
 
     /// Prints the results. Returns the error of the restore, or an error if values were lost.
@@ -103,9 +144,13 @@ impl Report {
                 note(INEXACT_EXPIRY);
             }
         }
+        if self.is_discarded() {
+            self.unpublished.iter().for_each(|text| note(text));
+            return result.map_err(Destinations::failure);
+        }
         if self.has_access_rules && !self.has_restored_access {
             note(
-                "the roles, tokens and revocations of the snapshot's cluster are not restored: --access adds them",
+                "the roles and tokens of the snapshot's cluster are not restored: --access adds them",
             );
         }
         if self.has_registers() {
@@ -114,6 +159,9 @@ impl Report {
         self.warnings.iter().for_each(|text| note(&format!("warning: {text}")));
         self.unpublished.iter().for_each(|text| note(text));
         result.map_err(|error| {
+            if self.is_staged {
+                return error.advised("the tables are restored");
+            }
             error.advised(
                 "run the same command again to continue: it skips what is restored already",
             )
@@ -170,6 +218,9 @@ impl Report {
                 count => format!("{} damaged", count_of(count, "file")),
             }
         );
+        if self.is_discarded() {
+            return text;
+        }
         text.extend(self.tables.iter().map(|table| self.table_text(table)));
         if self.has_restored_access {
             text.push_str("roles, tokens and revocations restored\n");
@@ -186,12 +237,6 @@ impl Report {
         if self.counts.left_out > 0 {
             let keys = count_of(self.counts.left_out, "key");
             text.push_str(&format!("{keys} with too few intact copies: left out\n"));
-        }
-        if self.deleted > 0 {
-            text.push_str(&format!(
-                "{} deleted: not in the snapshot\n",
-                count_of(self.deleted, "key")
-            ));
         }
         if damaged > 0 {
             note(&format!(
@@ -274,11 +319,10 @@ impl Report {
             "files": self.files,
             "file_bytes": self.file_bytes,
             "tables": tables.collect::<Vec<_>>(),
-            "tables_made": self.created,
+            "tables_made": self.created && !self.is_discarded(),
             "access_restored": self.has_restored_access,
             "keys_gone": gone,
             "keys_expired": expired,
-            "keys_deleted": self.deleted,
             "keys_lost": lost,
             "keys_left_out": self.counts.left_out,
             "keys_refused": self.refusals.count,

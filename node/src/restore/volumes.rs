@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quoit_admin::names_text;
-use quoit_cli::{CommandError, note};
+use quoit_cli::{CommandError, Original, note};
 use quoit_client::Client;
 use quoit_nbd::{check_free, failure, volumes_of};
 use quoit_ring::TableKind;
@@ -62,6 +62,18 @@ pub(super) async fn check_names(
     Ok(())
 }
 
+/// Fails if a volume is served whose table is to be replaced.
+pub(super) async fn check_unused(
+    client: &Client,
+    originals: &[Original],
+) -> Result<(), CommandError> {
+    let present = originals.iter().filter_map(|it| it.present.as_ref());
+    for table in present.filter(|it| it.definition().kind() == TableKind::Volumes) {
+        volumes_of(client, table).check_all_unused().await.map_err(failure)?;
+    }
+    Ok(())
+}
+
 fn volume_of(image: &str) -> &str {
     image.split('@').next().unwrap_or(image)
 }
@@ -70,20 +82,16 @@ fn volume_of(image: &str) -> &str {
 pub(super) async fn begin(
     client: &Client,
     contents: &Contents,
-    (was, target): (&Table, &quoit_client::Table),
-    is_exact: bool,
+    was: &Table,
+    target: &quoit_client::Table,
+    name: &str,
 ) -> Result<Option<Arc<Restoration>>, CommandError> {
     if was.kind() != TableKind::Volumes {
         return Ok(None);
     }
     let source = Volumes::new(contents.frozen(false), was.id, &contents.record);
-    let begun = Restoration::begin(
-        &source,
-        volumes_of(client, target),
-        (&was.name, target.name()),
-        is_exact,
-    )
-    .await;
+    let begun =
+        Restoration::begin(&source, volumes_of(client, target), (&was.name, name), false).await;
     let begun = begun.map_err(failure)?;
     tokio::spawn(begun.heartbeat());
     if !begun.replaced().is_empty() {
@@ -103,10 +111,9 @@ pub(super) async fn publish(
 ) -> Result<(), CommandError> {
     let mut result = Ok(());
     for was in &report.tables {
-        let Target { volumes: Some(volumes), restoration, .. } = &targets[&was.id] else {
+        let Target { volumes: Some(volumes), name, .. } = &targets[&was.id] else {
             continue;
         };
-        let name = restoration.table().name();
         // A volume would show older data in place of a lost piece.
         if report.counts.lost_in.contains(&was.id) && !allows_missing {
             report.unpublished.push(format!(

@@ -1,7 +1,7 @@
 //! Writes rows into a cluster, with a limited number in flight.
 //!
 //! Each row is a new write that replaces what the key holds now, so it wins over everything that was written since
-//! the snapshot. A key that holds the same values already is skipped. Therefore a restore that was interrupted can be
+//! the snapshot. A key that holds the same values already is skipped. Therefore a merge that was interrupted can be
 //! continued by running it again, and a repeated one changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,8 @@ const TRANSFER_BYTES_MAX: u64 = 12 << 20;
 
 /// The table into which the rows of a table are written.
 pub(super) struct Target {
+    /// The name that the table has for users, or gets when it is whole.
+    pub(super) name: String,
     pub(super) restoration: Restoration,
     /// Whether the restore has just created the table, so that it is empty.
     pub(super) is_new: bool,
@@ -61,11 +63,12 @@ pub(super) struct Refusals {
 }
 
 impl Refusals {
-    fn add(&mut self, table: &Table, key: &Key, reason: &str) {
+    fn add(&mut self, target: &Target, key: &Key, reason: &str) {
+        let table = target.restoration.table().definition();
         self.count += 1;
         self.tables.insert(table.id);
         if self.first.is_none() {
-            self.first = Some(format!("{} of {}: {reason}", key_text(table, key), table.name));
+            self.first = Some(format!("{} of {}: {reason}", key_text(table, key), target.name));
             self.is_tracked = table.is_tracked();
         }
     }
@@ -190,7 +193,8 @@ impl<'a> Writer<'a> {
     async fn reap(&mut self, progress: &mut Progress) -> Result<(), CommandError> {
         let Some(Done { row, result }) = self.in_flight.next().await else { return Ok(()) };
         self.bytes_in_flight -= row.weight();
-        let table = self.targets[&row.table].restoration.table().definition();
+        let target = &self.targets[&row.table];
+        let table = target.restoration.table().definition();
         let named = || key_text(table, &row.key);
         let is_written = match result {
             Ok(is_written) => is_written,
@@ -198,25 +202,25 @@ impl<'a> Writer<'a> {
                 WriteError::Refused { code: FailureCode::Invalid, message, .. }
                 | WriteError::TooManySiblings { message },
             )) => {
-                self.refusals.add(table, &row.key, &message);
+                self.refusals.add(target, &row.key, &message);
                 return Ok(());
             }
             Err(Failure::Key(error @ WriteError::TooLarge { .. })) => {
-                self.refusals.add(table, &row.key, &error.to_string());
+                self.refusals.add(target, &row.key, &error.to_string());
                 return Ok(());
             }
             Err(Failure::Object(ObjectError::Missing(_) | ObjectError::Unreadable(_))) => {
                 note(&format!(
                     "{} of {} is not restored: the folders lack a part of its object",
                     named(),
-                    table.name
+                    target.name
                 ));
                 self.incomplete += 1;
                 return Ok(());
             }
             Err(Failure::Object(error)) => return Err(CommandError::from(error).prefixed(&named())),
             Err(Failure::Piece(error)) => {
-                return Err(quoit_nbd::failure(error).prefixed(&table.name));
+                return Err(quoit_nbd::failure(error).prefixed(&target.name));
             }
             Err(Failure::Key(error)) => return Err(CommandError::from(error).prefixed(&named())),
         };

@@ -1,6 +1,7 @@
 //! Backup as an operator does it: a snapshot under load, changes to all data, and a restore. The snapshot is restored
 //! into the same cluster and into a smaller one, also if files are damaged.
 
+mod choices;
 mod obstacles;
 mod transfers;
 
@@ -141,9 +142,9 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     );
     let folders = carry(&up, "nightly", &up.path("backup"));
 
-    // Restore into the same cluster: old values return, and newer keys stay.
+    // Merge into the same cluster: old values return, and newer keys stay.
     change_all(&client);
-    up.run(&args(&["restore"], &folders));
+    up.run(&args(&["restore", "--merge", "--yes"], &folders));
     let counter = (b"counter".to_vec(), Vec::new());
     // Each node has made its part at another count. So the restored count depends on which parts are intact.
     let without_counter = |mut restored: Held| {
@@ -161,12 +162,13 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     let lived = client.table("names").expect("there").get("short-lived").expect("read");
     assert!(lived.siblings[0].expires.is_some(), "it lives no longer than it would have");
 
-    // A second restore changes nothing. With --exact, it deletes newer keys.
-    let again = up.json(&args(&["restore", "--exact"], &folders));
-    assert_eq!(again["keys_deleted"], 1, "{again}");
+    // A second merge changes nothing. A replacement has no newer keys.
+    let again = up.json(&args(&["restore", "--merge", "--yes"], &folders));
     assert!(
         again["tables"].as_array().expect("a list").iter().all(|it| it["keys"] == it["unchanged"])
     );
+    up.run(&args(&["restore", "--replace", "--yes"], &folders));
+    assert!(without_counter(held(&client, "names")) == names, "the keys are as they were");
     up.run(&args(&["restore", "--table", "names", "--into", "beside"], &folders));
     assert!(held(&client, "beside") == held(&client, "names"), "beside the table that is there");
 
@@ -182,11 +184,13 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     assert_eq!(mended["damaged_files"], 1, "{mended}");
     assert!(without_counter(held(&client, "mended")) == names, "the other folders have all keys");
     fs::remove_file(&flipped).expect("removed");
-    let exact = up.json(&["restore", "--exact", "--allow-missing", &folders[1]]);
-    assert!(exact["keys_deleted"] == 0 && exact["tables_at_risk"][0] == "names", "{exact}");
+    let short = ["restore", "--yes", "--allow-missing", &folders[1]];
+    up.fails(&[&short[..], &["--replace"]].concat(), 2, "may have the last copy");
+    let merged = up.json(&[&short[..], &["--merge"]].concat());
+    assert_eq!(merged["tables_at_risk"][0], "names", "{merged}");
     fs::write(Path::new(&folders[1]).join("manifest.json"), "{").expect("written");
     up.fails(&args(&["restore", "--dry-run"], &folders), 2, "a restore works with the other");
-    up.fails(&args(&["restore"], &folders), 0, "a folder is left out");
+    up.fails(&args(&["restore", "--replace", "--yes"], &folders), 0, "a folder is left out");
     let others = [folders[0].clone(), folders[2].clone()];
     let dry = up.json(&args(&["restore", "--dry-run"], &others));
     assert_eq!(dry["tables"][0]["keys"].as_u64(), Some(names.len() as u64 + 1), "{dry}");
@@ -209,7 +213,8 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
         3,
         "the snapshot partly lacks n3; the parts of the other nodes have all",
     );
-    let deleted = up.command(&["snapshot", "delete", "nightly"]).output().expect("it runs");
+    let deleted =
+        up.command(&["snapshot", "delete", "nightly", "--yes"]).output().expect("it runs");
     assert!(describe(&deleted).contains("may be left on n3"), "{}", describe(&deleted));
     let listed = up.run(&["snapshot", "list"]);
     assert!(listed.contains("partly") && !listed.contains("nightly"), "{listed}");
@@ -238,7 +243,7 @@ fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_cl
     for table in tables {
         client.table(table).expect("made").put("later", "v", &Context::none()).expect("written");
     }
-    up.run(&args(&["restore", "--exact"], &folders));
+    up.run(&args(&["restore", "--exact", "--yes"], &folders));
     for table in tables {
         let keys: Vec<_> =
             held(&client, table).into_keys().map(|(partition, _)| partition).collect();
@@ -256,11 +261,16 @@ fn a_restore_finds_the_folders_of_one_snapshot_and_refuses_those_of_two() {
         up.run(&["add", "locks", "token"]);
         up.run(&["snapshot", "create", "nightly"]);
         let folders = carry(&up, "nightly", &backup.join(day));
-        up.run(&["snapshot", "delete", "nightly"]);
+        up.run(&["snapshot", "delete", "nightly", "--yes"]);
         folders
     });
     up.fails(&["restore", &monday[0], &monday[1], &tuesday[2]], 2, "2 different snapshots");
-    up.fails(&["restore", backup.join("monday").to_str().expect("text")], 0, "fencing tokens");
+    let monday = backup.join("monday");
+    up.fails(
+        &["restore", "--replace", "--yes", monday.to_str().expect("text")],
+        0,
+        "fencing tokens",
+    );
     assert_eq!(up.run(&["get", "locks", "token"]).trim(), "1");
     for name in ["one", "two"] {
         up.run(&["snapshot", "create", name]);

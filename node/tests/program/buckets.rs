@@ -135,7 +135,10 @@ fn the_restore_of_a_small_table_reads_no_value_of_a_large_one() {
     server.objects().values_mut().filter(|it| it.len() > 1 << 20).for_each(|it| it[100] ^= 1);
     for (table, meets_damage) in [("small", false), ("large", true)] {
         let mut restore = up.command(&["restore", URL, "--endpoint", &server.url]);
-        restore.args(["--table", table]).arg("--key-file").arg(up.path("key"));
+        restore
+            .args(["--table", table, "--replace", "--yes"])
+            .arg("--key-file")
+            .arg(up.path("key"));
         let output = restore.arg("--credentials-file").arg(up.path("credentials")).output();
         let output = output.expect("it runs");
         let said = describe(&output);

@@ -45,7 +45,8 @@ fn an_export_is_restored_exactly_even_into_a_table_with_a_default_time_to_live()
     exported.push_str(r#"{"key":"late","value":"v","written_ms":5,"expires_ms":7}"#);
     fs::write(&file, exported).expect("ours");
     for _ in 0..2 {
-        let report = up.json(&["import", path, "--table", "imported", "--restore"]);
+        let report =
+            up.json(&["import", path, "--table", "imported", "--restore", "--merge", "--yes"]);
         assert_eq!(report["written"], 4, "{report}");
         assert_eq!(report["expired"], 1, "{report}");
         assert_eq!(report["inexact_expiry"], false, "{report}");

@@ -20,25 +20,25 @@ fn a_delete_says_that_items_stay_and_can_delete_all() {
 }
 
 #[test]
-fn a_copy_gets_the_policy_that_the_export_names_or_the_import_says_which_it_has() {
+fn a_copy_gets_the_policy_of_its_export_unless_the_import_names_another() {
     let up = cluster().nodes(1).start();
     up.run(&["tables", "create", "tickets", "--policy", "register"]);
     up.run(&["add", "tickets", "sold", "--ttl", "1h"]);
     let file = up.path("tickets.jsonl");
     let file = file.to_str().expect("text");
-    up.fails(&["export", "tickets", "--format", "jsonl", "--output", file], 0, "--policy register");
+    up.fails(
+        &["export", "tickets", "--format", "jsonl", "--output", file],
+        0,
+        "--create --restore",
+    );
     let import = ["import", file, "--create", "--restore", "--table"];
-    up.fails(&[&import[..], &["tickets-plain"]].concat(), 0, "latest: an export has no options");
+    up.run(&[&import[..], &["tickets-plain", "--policy", "latest"]].concat());
     up.fails(
         &[&import[..], &["tickets-plain", "--policy", "register"]].concat(),
         2,
         "policy latest",
     );
-    up.fails(
-        &[&import[..], &["tickets-copy", "--policy", "register"]].concat(),
-        0,
-        "fencing tokens",
-    );
+    up.fails(&[&import[..], &["tickets-copy"]].concat(), 0, "fencing tokens");
     assert_eq!(up.run(&["add", "tickets-copy", "sold"]), "2\n");
     assert!(up.json(&["get", "tickets-copy", "sold"])["siblings"][0]["expires_ms"].is_u64());
 }

@@ -41,13 +41,16 @@ fn files_are_copied_listed_and_restored_and_their_space_returns() {
     // The node that works for the bucket may be the one that dies.
     up.signal("n1", Signal::KILL);
     up.fails(&["buckets", "delete", "photos"], 1, "not empty");
-    assert_eq!(up.json(&["rm", "--recursive", "quoit://photos"])["deleted"], FILES.len() + 4);
+    assert_eq!(
+        up.json(&["rm", "--recursive", "quoit://photos", "--yes"])["deleted"],
+        FILES.len() + 4
+    );
     until("the chunks are gone", || {
         let bytes = up.json(&["buckets"])["buckets"][0]["bytes_estimate"].as_u64();
         wanted(bytes, |bytes| bytes.is_some_and(|it| it <= 10_000))
     });
     a_snapshot_brings_deleted_objects_back(&up, top);
-    up.run(&["rm", "-r", "quoit://photos/"]);
+    up.run(&["rm", "-r", "quoit://photos/", "--yes"]);
     up.run(&["buckets", "delete", "photos"]);
     up.fails(&["ls", "quoit://photos"], 2, "no bucket \"photos\"");
 }
@@ -179,12 +182,8 @@ fn a_snapshot_brings_deleted_objects_back(up: &Up, top: &Path) {
         up.json(&[&["restore", &folders[0], &folders[1], &folders[2]], options].concat())
     };
     up.run(&["cp", &text(top.join("source/large")), "quoit://photos/later"]);
-    let report = restore(&["--table", "photos", "--exact"]);
-    assert_eq!(
-        (&report["tables"][0]["keys"], &report["keys_deleted"]),
-        (&json!(FILES.len()), &json!(1)),
-        "{report}"
-    );
+    let report = restore(&["--table", "photos", "--replace", "--yes"]);
+    assert_eq!(report["tables"][0]["keys"], json!(FILES.len()), "{report}");
     restore(&["--table", "photos", "--into", "beside"]);
     for bucket in ["photos", "beside"] {
         up.run(&["cp", "-r", &format!("quoit://{bucket}/2026"), &text(top.join(bucket))]);

@@ -178,13 +178,14 @@ fn check_restore(up: &Up) {
     );
     up.fails(&["restore", &folder, "--table", "orders/log"], 2, "it has orders\n");
 
-    let into = |table| vec!["restore", &folder, "--table", "orders", "--into", table];
-    up.fails(&into("copy"), 0, "copy has a new feed");
+    let new = |table| vec!["restore", &folder, "--table", "orders", "--into", table];
+    let into = |table| [new(table), vec!["--merge", "--yes"]].concat();
+    up.fails(&new("copy"), 0, "copy has a new feed");
     check_copy(up, "copy");
     check_events(up, "copy");
     let cursor = up.run(&["watch", "orders", "--limit", "0"]);
     up.fails(&["watch", "copy", "--from", cursor.trim(), "--limit", "0"], 2, "another table");
-    // This is what an interrupted restore leaves behind, or one that was asked for the data only.
+    // This is what an interrupted merge leaves behind, or one that was asked for the data only.
     up.run(&[into("later"), vec!["--untracked"]].concat());
     assert!(definitions(up, "later").is_empty());
     up.fails(&into("later"), 0, "0 written, 21 unchanged");
@@ -209,9 +210,8 @@ fn check_export(up: &Up, scratch: &Path) {
 
     let import = |table| vec!["import", &file, "--restore", "--create", "--table", table];
     // The second import meets the index, which would refuse one of the stored values.
-    for _ in 0..2 {
-        up.run(&import("imported"));
-    }
+    up.run(&import("imported"));
+    up.run(&[import("imported"), vec!["--merge", "--yes"]].concat());
     check_copy(up, "imported");
     check_events(up, "imported");
     up.fails(

@@ -161,7 +161,10 @@ fn a_restore_brings_all_images_back(up: &Up) {
     let folders = ["n1", "n2"].map(|node| text(up.directory.join(node).join("data/snapshots/s")));
     let restore = ["restore", &folders[0], &folders[1], "--table", "disk"];
     let server = Server::start(up, "first", &["disk"]);
-    up.fails(&restore, 3, "stop its server");
+    let [merge, replace] =
+        ["--merge", "--replace"].map(|it| [&restore[..], &[it, "--yes"]].concat());
+    up.fails(&merge, 3, "stop its server");
+    up.fails(&replace, 3, "stop its server");
     up.run(&[&restore[..], &["--into", "beside"]].concat());
     assert_eq!((byte_in(&server), server.stop()), (6, Some(0)));
     assert_eq!(
@@ -174,8 +177,10 @@ fn a_restore_brings_all_images_back(up: &Up) {
     up.run(&["tables", "drop", "twin", "--yes"]);
     assert_eq!(up.json(&["tables"])["tables"][2]["quota"]["max_rate"], 100_000);
     up.run(&["tables", "drop", "beside", "--yes"]);
-    up.run(&restore);
-    assert_eq!(byte_of(up, "disk"), 4);
+    for restore in [replace, merge] {
+        up.run(&restore);
+        assert_eq!(["disk", "twin"].map(|name| byte_of(up, name)), [4, 5]);
+    }
 }
 
 fn the_nines_follow_the_replicas(up: &Up) {

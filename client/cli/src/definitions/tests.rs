@@ -25,6 +25,23 @@ fn the_line_of_an_export_does_not_change() {
 }
 
 #[test]
+fn all_options_of_a_table_are_written_and_read_back() {
+    let text = concat!(
+        r#"{"options":{"policy":"siblings","n":3,"datacenters":{"a":3,"b":2},"r":"local-one","w":"4","#,
+        r#""sloppy":true,"ttl_ms":5,"max_rate":6,"max_bytes":7,"#,
+        r#""schema":{"key":"id:S","sort":"day:N","ttl_attribute":"until","settings":"tags"}}}"#
+    );
+    let table = text.parse::<Definitions>().expect("valid").table("t").expect("it has options");
+    assert_eq!(Definitions::default().with_options_of(&table).to_string(), text);
+    for (right, wrong, reason) in
+        [("siblings", "x", "not a conflict policy"), ("id:S", "id", "no key attribute")]
+    {
+        let why = text.replace(right, wrong).parse::<Definitions>().expect_err("it is wrong");
+        assert!(why.contains(reason), "{why}");
+    }
+}
+
+#[test]
 fn wrong_definitions_are_refused_with_the_reason() {
     let index = |rest: &str| format!(r#"{{"indexes":[{{"name":"i"{rest}}}]}}"#);
     for (text, reason) in [
@@ -101,7 +118,7 @@ proptest! {
             options.label = label;
             options
         });
-        let definitions = Definitions { is_ordered: indexes.len() == 1, recovery_ms: (indexes.len() == 2).then_some(3_600_000), feed, indexes };
+        let definitions = Definitions { is_ordered: indexes.len() == 1, recovery_ms: (indexes.len() == 2).then_some(3_600_000), feed, indexes, options: None };
         let line = definitions.line();
         prop_assert!(!line.contains(char::is_control));
         prop_assert_eq!(Definitions::of_line(line.as_bytes()), Ok(definitions));

@@ -1,7 +1,8 @@
 //! [`Definitions`] as JSON: in the first line of an export, and in `quoit import --definitions`.
 //!
 //! ```text
-//! {"feed":{"retention_ms":86400000,"lanes":16},
+//! {"options":{"policy":"register","n":3,"r":"quorum","w":"quorum","ttl_ms":60000},
+//!  "feed":{"retention_ms":86400000,"lanes":16},
 //!  "indexes":[{"name":"by-user","partition":{"pointer":"/user"},"sort":{"pointer":"/day"},"projection":"all"}]}
 //! ```
 //! Exports outlast releases, so the format has types of its own. An index without `partition` is local. A key with several
@@ -14,7 +15,7 @@ use quoit_admin::{parse_key_attribute, safe_json, safe_text};
 use quoit_ring::tracking::{FeedOptions, IndexDefinition, IndexField, IndexProjection, LaneCount};
 use serde::{Deserialize, Serialize};
 
-use super::Definitions;
+use super::{Definitions, Options};
 
 /// The beginning of the line of an export that has the definitions. No exported item begins like this.
 pub(crate) const LINE_START: &str = r#"{"quoit_definitions":"#;
@@ -26,6 +27,8 @@ const REASON_CHARACTERS_MAX: usize = 300;
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    options: Option<Options>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     feed: Option<Feed>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -101,6 +104,7 @@ impl Definitions {
             label,
         });
         Written {
+            options: self.options.clone(),
             feed,
             indexes: self.indexes.iter().map(Index::of).collect(),
             recovery_ms: self.recovery_ms,
@@ -133,7 +137,13 @@ impl FromStr for Definitions {
             options
         });
         let indexes = written.indexes.into_iter().map(Index::read).collect::<Result<_, _>>()?;
-        Ok(Self { feed, indexes, recovery_ms: written.recovery_ms, is_ordered: written.ordered })
+        Ok(Self {
+            feed,
+            indexes,
+            recovery_ms: written.recovery_ms,
+            is_ordered: written.ordered,
+            options: written.options,
+        })
     }
 }
 

@@ -10,6 +10,7 @@ use super::columns::Column;
 use super::delimiter::Delimiter;
 use crate::arguments::LevelArguments;
 use crate::definitions::Definitions;
+use crate::restoration::Choice;
 
 /// Import a CSV or JSON Lines file, or an export from DynamoDB: each record becomes an item.
 ///
@@ -20,8 +21,8 @@ use crate::definitions::Definitions;
 /// are stored on one line each. Files that have no text, such as images, are refused unless you use --format.
 ///
 /// --restore imports the items of `quoit export --format jsonl`: keys, sort keys, siblings and times of expiry. So does
-/// --key key, if the lines have exactly the fields of such an export. With --create, the table also gets the feed and the
-/// indexes of the exported one.
+/// --key key, if the lines have exactly the fields of such an export. With --create, the table gets the options, the feed
+/// and the indexes of the exported one, and appears only when it is whole. If the table has data, --restore needs --replace or --merge.
 ///
 /// In a table with a schema, each record becomes an item with attributes. The input is the folder of a full export from
 /// DynamoDB, or DynamoDB JSON, such as the output of `aws dynamodb scan`. CSV needs --header, and ordinary JSON needs
@@ -85,19 +86,21 @@ pub struct ImportArguments {
         value_parser = clap::value_parser!(u16).range(1..=4_096)
     )]
     pub(super) in_flight: u16,
-    /// Create the table if it does not exist, with the default options except for --policy.
+    /// Create the table if it does not exist: like the exported one, or else with the default options.
     #[arg(long)]
     pub(super) create: bool,
-    /// The policy of the table: latest, siblings or register. A table with another one is refused [default: latest for a
-    /// new table, or register if it gets indexes].
+    /// The policy of the table: latest, siblings or register. A table with another one is refused [default for a new
+    /// table: that of the exported one; otherwise latest, or register if it gets indexes].
     #[arg(long)]
     pub(super) policy: Option<ConflictPolicy>,
-    /// The feed and the indexes for --create, as `quoit export` prints them [default: those in the file].
+    /// The options, the feed and the indexes for --create, as `quoit export` prints them [default: those in the file].
     #[arg(long, value_name = "JSON", requires = "create")]
     pub(super) definitions: Option<Definitions>,
     /// Create no feed and no indexes, although the file has their definitions.
     #[arg(long, conflicts_with = "definitions")]
     pub(super) untracked: bool,
+    #[command(flatten)]
+    pub(super) choice: Choice,
     #[command(flatten)]
     pub(super) levels: LevelArguments,
 }

@@ -73,7 +73,7 @@ pub(super) fn read_text(
         let number = text.skipped_lines.saturating_add(1);
         let definitions = Definitions::of_line(&line).map_err(|why| {
             refused(format_args!(
-                "{}: line {number} has no valid definitions of a feed and indexes: {why}; --skip-lines {number} leaves it out",
+                "{}: line {number} has no valid definition of a table: {why}; --skip-lines {number} leaves it out",
                 arguments.file.display()
             ))
         })?;

@@ -34,16 +34,19 @@ const INCREMENTAL: &str = "it is an incremental export, which has only the chang
 
 /// The schema of the table into which is imported; `None` if the import stores values without attributes.
 ///
-/// `table` is `None` if the import is to create it. `sample` is the beginning of the text, and `None` for a folder.
+/// `table` is `None` if the import is to create it. `sample` is the beginning of the text, and `None` for a folder. `exported` is the
+/// schema of the exported table, if that is known.
 pub(super) fn schema_for(
     arguments: &ImportArguments,
     table: Option<&Table>,
     sample: Option<&[u8]>,
+    exported: Option<&TableSchema>,
 ) -> Result<Option<TableSchema>, CommandError> {
     if sample.is_some_and(|sample| sample.trim_ascii_start().starts_with(b"$ion_1_0")) {
         return Err(refused(format_args!("{}: {ION}", arguments.file.display())));
     }
-    let needs_schema = arguments.format == Some(Format::DynamodbJson)
+    let needs_schema = exported.is_some()
+        || arguments.format == Some(Format::DynamodbJson)
         || arguments.ttl_attribute.is_some()
         || sample.is_none_or(|sample| shows_items(arguments, sample));
     match table.map(|table| table.schema.as_deref()) {
@@ -53,7 +56,7 @@ pub(super) fn schema_for(
              --create and --key, such as --key id:S",
             arguments.table
         ))),
-        None if needs_schema => new_schema(arguments).map(Some),
+        None if needs_schema => new_schema(arguments, exported).map(Some),
         Some(None) | None => Ok(None),
     }
 }
@@ -70,23 +73,36 @@ fn shows_items(arguments: &ImportArguments, sample: &[u8]) -> bool {
     has_type || (!key.contains('.') && objects::begins_with_item(sample, key))
 }
 
-fn new_schema(arguments: &ImportArguments) -> Result<TableSchema, CommandError> {
-    let Some(key) = &arguments.key else {
-        return Err(refused(
-            "the items do not say which of their attributes are keys, so --create needs --key, such as --key id:S, \
-             and --sort if they have a sort key",
-        ));
+/// What the command line names wins over the exported schema.
+fn new_schema(
+    arguments: &ImportArguments,
+    exported: Option<&TableSchema>,
+) -> Result<TableSchema, CommandError> {
+    let attribute = |column: &Column| parse_key_attribute(column.name()).map_err(refused);
+    let mut keys = match (&arguments.key, exported) {
+        (Some(key), _) => SchemaKeys { partition: attribute(key)?, sort: None },
+        (None, Some(exported)) => exported.keys.clone(),
+        (None, None) => {
+            return Err(refused(
+                "the items do not say which of their attributes are keys, so --create needs --key, such as --key id:S, \
+                 and --sort if they have a sort key",
+            ));
+        }
     };
     if arguments.policy.is_some_and(|policy| policy != ConflictPolicy::Register) {
         return Err(refused(
             "a table with key attributes has the policy register: leave out --policy",
         ));
     }
-    let attribute = |column: &Column| parse_key_attribute(column.name()).map_err(refused);
-    let sort = arguments.sort.as_ref().map(attribute).transpose()?;
-    let mut schema =
-        TableSchema::new(&arguments.table, SchemaKeys { partition: attribute(key)?, sort });
-    schema.expiry_attribute.clone_from(&arguments.ttl_attribute);
+    // Without the sort key of their table, items would overwrite each other.
+    let exported_sort = exported
+        .filter(|it| it.keys.partition == keys.partition)
+        .and_then(|it| it.keys.sort.clone());
+    keys.sort = arguments.sort.as_ref().map(attribute).transpose()?.or(exported_sort);
+    let mut schema = TableSchema::new(&arguments.table, keys);
+    schema.expiry_attribute =
+        arguments.ttl_attribute.clone().or_else(|| exported?.expiry_attribute.clone());
+    schema.settings = exported.map(|it| it.settings.clone()).unwrap_or_default();
     Ok(schema)
 }
 

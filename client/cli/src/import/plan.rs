@@ -46,7 +46,7 @@ impl Opened {
         Ok(Self::File(text, length))
     }
 
-    /// The feed and the indexes that the input names.
+    /// The options, the feed and the indexes that the input names.
     pub(super) fn definitions(&self) -> Option<Definitions> {
         match self {
             Self::File(text, _) => text.definitions.clone(),

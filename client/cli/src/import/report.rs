@@ -11,7 +11,7 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::rate;
-use crate::restoration::INEXACT_EXPIRY;
+use crate::restoration::{Destinations, INEXACT_EXPIRY};
 
 /// The results of an import.
 pub(super) struct Report {
@@ -23,6 +23,8 @@ pub(super) struct Report {
     pub(super) has_items: bool,
     /// Whether the expiry of a value is not exact (see [`INEXACT_EXPIRY`]).
     pub(super) has_inexact_expiry: bool,
+    /// Whether the table gets its name only when it is whole.
+    pub(super) is_staged: bool,
     pub(super) result: Result<FileEnd, CommandError>,
 }
 
@@ -52,9 +54,12 @@ impl Report {
             }
         }
         let end = self.result.map_err(|error| {
-            error
-                .prefixed(&arguments.file.display().to_string())
-                .advised("you can repeat the import: lines that are stored already do no harm")
+            let error = if self.is_staged {
+                Destinations::failure(error)
+            } else {
+                error.advised("you can repeat the import: lines that are stored already do no harm")
+            };
+            error.prefixed(&arguments.file.display().to_string())
         })?;
         if !output.is_json() {
             let sentences = end.warnings.sentences();

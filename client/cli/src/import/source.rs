@@ -172,7 +172,7 @@ pub(crate) struct Text {
     pub(crate) skipped_bytes: u64,
     /// Number of these lines.
     pub(crate) skipped_lines: u32,
-    /// The feed and the indexes that the first line of an export has named.
+    /// The options, the feed and the indexes that the first line of an export has named.
     pub(crate) definitions: Option<Definitions>,
 }
 

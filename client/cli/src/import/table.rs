@@ -1,8 +1,6 @@
-//! Finds or creates the table of an import, and decides which feed and indexes it gets.
+//! Finds the table of an import, or decides what a new one is like.
 
-use quoit_admin::create_table;
 use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions, TableSchema};
-use quoit_client::{NewKind, NewTable};
 use quoit_ring::TableId;
 
 use super::arguments::ImportArguments;
@@ -11,6 +9,7 @@ use crate::buckets::require_values;
 use crate::definitions::Definitions;
 use crate::failure::CommandError;
 use crate::output::note;
+use crate::restoration::{Destinations, Original, has_keys};
 use crate::tables::{self, default_table_options, options_text};
 
 /// The table; `None` if the import is to create it.
@@ -28,81 +27,116 @@ pub(super) async fn find(
     }
 }
 
-/// The feed and the indexes that the table is to have: those of the command line, or else those of the file. They are checked
-/// before anything is created or stored.
-pub(super) fn definitions(
+/// Describes the table that the import fills, and checks it before anything is created or stored. `written` are the definitions
+/// of the command line or of the file. `kept` is the existing table, unless one with the exported options replaces it.
+pub(super) fn original(
     client: &Client,
     arguments: &ImportArguments,
-    of_file: Option<Definitions>,
-    (existing, schema): (Option<&Table>, Option<&TableSchema>),
-) -> Result<Definitions, CommandError> {
-    let definitions = arguments.definitions.clone().or(of_file).filter(|_| !arguments.untracked);
-    let Some(definitions) = definitions else { return Ok(Definitions::default()) };
-    // An existing table keeps its policy, and gets no index if that is another one.
-    let policy = match existing {
-        Some(_) => ConflictPolicy::Register,
-        None => new_policy(arguments, &definitions, schema),
+    written: &Definitions,
+    existing: Option<Table>,
+    kept: Option<&quoit_ring::Table>,
+    schema: Option<TableSchema>,
+) -> Result<Original, CommandError> {
+    let mut definitions =
+        if arguments.untracked { Definitions::default() } else { written.clone() };
+    let mut table = match kept {
+        Some(kept) => kept.clone(),
+        None => new_table(client, arguments, written, &definitions, schema)?,
     };
-    let mut like = quoit_ring::Table::new(
-        TableId(1),
-        &arguments.table,
-        TableOptions { policy, ..TableOptions::default() },
-    );
-    like.schema = schema.cloned().map(Into::into);
-    definitions.check(&client.record(), like).map_err(|why| {
-        refused(format_args!(
-            "the feed or the indexes cannot be created: {why}; --untracked leaves them out"
-        ))
-    })?;
-    let Some(existing) = existing.filter(|_| !arguments.create) else { return Ok(definitions) };
-    let (missing, _) = definitions.missing_in(existing.definition());
-    if !missing.is_empty() {
-        note(&format!(
-            "the exported table had {}: --create adds what is missing",
-            missing.parts_text()
-        ));
+    let policy = table.options.policy;
+    if let Some(wanted) = arguments.policy.filter(|wanted| *wanted != policy) {
+        return Err(CommandError::BadInput(format!(
+            "the table {} has the policy {policy}, not {wanted}, and nothing was imported: name another table",
+            arguments.table
+        )));
     }
-    Ok(Definitions::default())
+    if !definitions.is_empty() {
+        // An existing table keeps its policy, and gets no index if that is another one.
+        let policy = if kept.is_some() { ConflictPolicy::Register } else { policy };
+        let options = TableOptions { policy, ..TableOptions::default() };
+        let mut like = quoit_ring::Table::new(TableId(1), &arguments.table, options);
+        like.schema.clone_from(&table.schema);
+        definitions.check(&client.record(), like).map_err(|why| {
+            refused(format_args!(
+                "the feed or the indexes cannot be created: {why}; --untracked leaves them out"
+            ))
+        })?;
+    }
+    if kept.is_some() && !arguments.create && !arguments.choice.replaces() {
+        let (missing, _) = definitions.missing_in(&table);
+        if !missing.is_empty() {
+            note(&format!(
+                "the exported table had {}: --create adds what is missing",
+                missing.parts_text()
+            ));
+        }
+        definitions = Definitions::default();
+    }
+    table.name.clone_from(&arguments.table);
+    Ok(Original { name: arguments.table.clone(), table, definitions, present: existing })
 }
 
-fn new_policy(
+/// A table like the exported one. What the command line names wins.
+fn new_table(
+    client: &Client,
     arguments: &ImportArguments,
+    written: &Definitions,
     definitions: &Definitions,
-    schema: Option<&TableSchema>,
-) -> ConflictPolicy {
-    let needs_register =
-        schema.is_some() || definitions.is_ordered() || !definitions.index_names().is_empty();
-    let usual =
-        if needs_register { ConflictPolicy::Register } else { TableOptions::default().policy };
-    arguments.policy.unwrap_or(usual)
+    schema: Option<TableSchema>,
+) -> Result<quoit_ring::Table, CommandError> {
+    let defaults = default_table_options(client.record().members.len());
+    let exported = written.table(&arguments.table);
+    let needs_register = definitions.is_ordered() || !definitions.index_names().is_empty();
+    let known = match &exported {
+        _ if schema.is_some() => Some(ConflictPolicy::Register),
+        Some(exported) => Some(exported.options.policy),
+        None => needs_register.then_some(ConflictPolicy::Register),
+    };
+    let policy = match arguments.policy.or(known) {
+        Some(policy) => policy,
+        None if arguments.restore => {
+            return Err(refused(
+                "the file does not have the options of its table, such as the policy and the time to live: use the \
+                 command that the export has printed, create the table first, or name the policy with --policy",
+            ));
+        }
+        None => defaults.policy,
+    };
+    let mut table = exported
+        .unwrap_or_else(|| quoit_ring::Table::new(TableId(1), &arguments.table, defaults.clone()));
+    if table.options.policy != policy {
+        // The levels and the sloppy quorums of one policy may be impossible with another.
+        let TableOptions { replication, ttl_ms, .. } = table.options;
+        table.options = TableOptions { replication, ttl_ms, policy, ..defaults };
+    }
+    table.schema = schema.map(Into::into);
+    Ok(table)
 }
 
-pub(super) async fn create(
+/// A copy appears only when it is whole, and changes a table with data only if the user has chosen how. Other imports add their
+/// keys as any writer does. So does a copy into an empty table, for which the right to write is enough.
+pub(super) async fn destinations(
     client: &Client,
     arguments: &ImportArguments,
-    (schema, definitions): (Option<TableSchema>, &Definitions),
-    may_be_export: bool,
-) -> Result<Table, CommandError> {
-    let (name, policy) = (&arguments.table, new_policy(arguments, definitions, schema.as_ref()));
-    let tracking = definitions.at_creation(client, policy);
-    let options = TableOptions { policy, ..default_table_options(client.record().members.len()) };
-    let is_tracked = !tracking.is_empty();
-    let kind = match schema {
-        Some(schema) => NewKind::Items { schema: Box::new(schema), replication: None },
-        None if definitions.is_ordered() && policy == ConflictPolicy::Register => NewKind::Ordered,
-        None => NewKind::Plain,
+    original: &Original,
+    has_options: bool,
+) -> Result<Destinations, CommandError> {
+    let is_guarded = match &original.present {
+        _ if arguments.choice.replaces() => true,
+        Some(present) => arguments.restore && has_keys(present).await?,
+        None => arguments.restore || has_options,
     };
-    let created = create_table(client, NewTable::new(name, kind, options).tracked(tracking)).await;
-    created.map_err(|error| match is_tracked {
-        true => CommandError::from(error).advised("--untracked leaves out feeds and indexes"),
-        false => error.into(),
-    })?;
-    let table = tables::find(client, name).await?;
-    if may_be_export && arguments.policy.is_none() {
-        note(&format!(
-            "the table {name} is created with {}: an export has no options, so use --policy for another policy",
-            options_text(table.definition())
-        ));
+    if !is_guarded {
+        return Ok(Destinations::direct(client));
     }
-    Ok(table)
+    let begun = Destinations::begin(client, arguments.choice, std::slice::from_ref(original)).await;
+    begun.map_err(|error| error.prefixed(&arguments.file.display().to_string()))
+}
+
+/// Says what a table has got in place of the options that its file lacks.
+pub(super) fn note_defaults(name: &str, table: &Table) {
+    note(&format!(
+        "the table {name} is created with {}: the file does not have the options of its table, such as a time to live",
+        options_text(table.definition())
+    ));
 }

@@ -81,6 +81,8 @@ pub(crate) struct Writer<D> {
     bytes_in_flight: usize,
     /// Whether malformed lines and warnings are printed as they occur.
     pub(crate) prints_notes: bool,
+    /// Whether the table is dropped if the import fails.
+    pub(super) is_staged: bool,
     /// How far the clock of this machine is ahead of the nodes.
     pub(super) lead_ms: u64,
     /// The name of the present file, if the import has several.
@@ -101,6 +103,7 @@ impl<D: Destination> Writer<D> {
             keys_in_flight: HashSet::new(),
             bytes_in_flight: 0,
             prints_notes: false,
+            is_staged: false,
             lead_ms: 0,
             file_name: None,
             last_line: 0,
@@ -126,9 +129,10 @@ impl<D: Destination> Writer<D> {
             Err(StopReason::Malformed) => {
                 let (line, why) = &self.tally.examples[0];
                 self.tally.stopped_at = Some(*line);
+                let stored =
+                    if self.is_staged { "" } else { ", and the good lines before it are stored" };
                 Err(CommandError::BadInput(format!(
-                    "line {line}: {why}; the import stopped there, and the good lines before it \
-                     are stored; correct the line, or count such lines with --on-error count"
+                    "line {line}: {why}; the import stopped there{stored}; correct the line, or count such lines with --on-error count"
                 )))
             }
         }

@@ -20,6 +20,8 @@ struct Memory {
     default_ttl_ms: Option<u64>,
     /// Whether the first write is done twice.
     repeats_first: bool,
+    /// The number of siblings from which writes are refused that add one.
+    siblings_max: Option<usize>,
 }
 
 impl Target for Memory {
@@ -50,6 +52,10 @@ impl Target for Memory {
         let mut stated = self.stated.lock().unwrap();
         let covered = context.as_bytes().first().copied().unwrap_or_default();
         let mut held = self.held.lock().unwrap();
+        let replaces = held.iter().any(|value| value.written.0 <= u64::from(covered));
+        if !replaces && self.siblings_max.is_some_and(|most| held.len() >= most) {
+            return Err(WriteError::TooManySiblings { message: "too many".to_owned() });
+        }
         held.retain(|value| !self.keeps_latest && value.written.0 > u64::from(covered));
         stated.push(value.expiry);
         let at = |ms| Some(HybridTime::at(WallTime(ms)));
@@ -116,6 +122,23 @@ fn a_sibling_that_was_sent_twice_does_not_stay_twice() {
     let values = [value("a", Expiry::Never), value("b", Expiry::Never)];
     assert!(replace(&KnownNodes::default(), &memory, &values));
     assert_eq!(held(&memory), [found("a", None), found("b", None)]);
+}
+
+#[test]
+fn a_key_keeps_its_values_if_the_nodes_refuse_the_number_or_the_size_of_its_siblings() {
+    let values = ["a", "b", "c", "d"].map(|bytes| value(bytes, Expiry::Never));
+    for limits in [
+        Limits { siblings_max: 3, ..Limits::default() },
+        Limits { set_bytes_max: 3, ..Limits::default() },
+    ] {
+        let nodes = KnownNodes { limits, ..KnownNodes::default() };
+        let memory = Memory { siblings_max: Some(3), ..Memory::default() };
+        replace(&nodes, &memory, &[value("present", Expiry::Never)]);
+        let key = Key { partition: "k".into(), sort: Bytes::new() };
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        assert!(runtime.block_on(nodes.replace(&memory, &key, &values, true)).is_err());
+        assert!(held(&memory).contains(&found("present", None)), "{limits:?}");
+    }
 }
 
 #[test]

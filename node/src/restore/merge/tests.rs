@@ -119,7 +119,8 @@ fn write(key: &str, time: u64, value: Option<&str>, seen: &[(u64, u64)], expires
     let expires = (expires > 0).then(|| HybridTime::at(WallTime(expires)));
     let context =
         VersionVector::new(seen.iter().map(|(actor, time)| (Actor(*actor), HybridTime(*time))));
-    let change = Change::Write { context, version: Version::new(dot, content, expires) };
+    let change =
+        Change::Write { context, version: Version::new(dot, content, expires), is_copy: false };
     let (policy, values) = (ConflictPolicy::Siblings, Vec::new());
     Mutation { key, placement: Placement::new(2), policy, change, values }
 }
@@ -179,20 +180,6 @@ fn folders_are_merged_as_replicas_merge() {
     assert_eq!(counts, MergeCounts { gone: 1, ..MergeCounts::default() });
     let (found, counts) = merged(&sources, 1_001);
     assert!(!found.contains_key("expiring") && counts.gone == 2 && counts.expired == 1);
-    let record = record();
-    let live = |key: &'static str| {
-        let key = Key { partition: Bytes::from_static(key.as_bytes()), sort: Bytes::new() };
-        is_live(
-            &sources,
-            &record,
-            &record.tables[0],
-            &key,
-            &Expiries::default(),
-            HybridTime::at(WallTime(999)),
-        )
-        .unwrap()
-    };
-    assert!(live("both") && live("taken") && !live("deleted") && !live("never written"));
 }
 
 #[test]
@@ -253,12 +240,6 @@ fn stale_copies_in_other_shards_bring_no_deleted_key_back() {
     let kept = names("kept").map(|key| (key, vec!["new".to_owned()]));
     let expected = kept.chain(names("held").map(|key| (key, vec!["held".to_owned()]))).collect();
     assert_eq!(merged(&sources, 999), (expected, MergeCounts::default()));
-    let (record, expiries) = (record(), Expiries::default());
-    let live = |key: String| {
-        let key = Key { partition: key.into(), sort: Bytes::new() };
-        is_live(&sources, &record, &record.tables[0], &key, &expiries, HybridTime(99)).unwrap()
-    };
-    assert!(names("kept").all(live) && names("held").all(live) && !names("deleted").any(live));
 }
 
 #[test]

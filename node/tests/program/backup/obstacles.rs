@@ -35,7 +35,9 @@ fn an_obstacle_costs_a_restore_only_what_it_concerns_and_is_named() {
     let chunks = files.max_by_key(|it| it.metadata().unwrap().len()).unwrap();
     fs::remove_file(chunks.path()).unwrap();
     let new = behind().env("QUOIT_LIMITS_VALUE_BYTES_MAX", "1200000").start();
-    let said = describe(&new.command(&["restore", folder]).output().unwrap());
+    new.fails(&["restore", folder], 2, "no table was changed");
+    assert_eq!(new.json(&["tables"])["tables"], serde_json::json!([]));
+    let said = describe(&new.command(&["restore", folder, "--merge"]).output().unwrap());
     for expected in [
         "key \"monday\" of logs is not restored",
         "1 key could not be restored, such as the key \"long\" of names",
@@ -73,7 +75,8 @@ fn few_descriptors_are_enough(folder: &str) {
 }
 
 fn lifecycle_rules_delete_nothing_unnoticed(up: &Up, folder: &str) {
-    up.fails(&["restore", folder, "--table", "logs"], 0, "has lifecycle rules (week) that delete");
+    let merge = ["restore", folder, "--table", "logs", "--merge", "--yes"];
+    up.fails(&merge, 0, "has lifecycle rules (week) that delete");
     let report = up.json(&["restore", folder, "--table", "logs", "--into", "audit"]);
     assert!(report["warnings"].to_string().contains("(week) are disabled"), "{report}");
     let client = up.client();

@@ -67,7 +67,8 @@ fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     up.fails(&args(&["restore"], &folders[1..]), 2, "table single in");
     let each = TABLES.map(|table| args(&["restore", "--table", table], &folders[1..]));
     let replicated = carry(&up, "replicated", &up.path("replicated"));
-    let (of_all, of_three) = (args(&["restore"], &folders), args(&["restore"], &replicated[1..]));
+    let replace = ["restore", "--replace", "--yes"];
+    let (of_all, of_three) = (args(&replace, &folders), args(&replace, &replicated[1..]));
     for restores in [&[of_all][..], &[of_three], &each] {
         for table in TABLES {
             up.run(&["tables", "drop", table, "--yes"]);

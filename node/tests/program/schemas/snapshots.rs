@@ -62,7 +62,7 @@ pub(super) fn check_restore(up: &Up, scratch: &Path) {
     run(up, "delete orders old --sort 1");
     ends(up, r#"put orders old {"tag":{"N":"1"}} --sort 1"#, 2, "by-tag");
     run(up, "put orders later {} --sort 1");
-    ends(up, &format!("{restore} --table orders --exact"), 0, "1 written, 2 unchanged");
+    ends(up, &format!("{restore} --table orders --replace --yes"), 0, "3 written");
     assert_eq!(held(&up.client(), "orders"), before);
     ends(
         up,

@@ -45,7 +45,7 @@ pub(super) fn an_export_has_only_committed_values_and_can_be_restored(
     up.run(&["export", "ledger", "--format", "jsonl", "--output", &file]);
     let before = client.read_together(KEYS.map(|key| (&ledger, key))).unwrap();
     put_all("later").run().unwrap();
-    up.run(&["import", &file, "--table", "ledger", "--restore"]);
+    up.run(&["import", &file, "--table", "ledger", "--restore", "--merge", "--yes"]);
     let after = client.read_together(KEYS.map(|key| (&ledger, key))).unwrap();
     let values: BTreeSet<_> = after.iter().map(|it| it.value.clone().map(|it| it.bytes)).collect();
     assert_eq!(values, BTreeSet::from([Some("committed".into())]));

@@ -31,8 +31,8 @@ fn import(bytes: impl Into<Vec<u8>>, options: &str) -> Result<Vec<String>, Strin
     let arguments = Line::try_parse_from(line.chain(["file"])).expect("a good line").arguments;
     let text = read_text(Box::new(Cursor::new(bytes.into())), false, &arguments)
         .map_err(|it| it.to_string())?;
-    let schema =
-        schema_for(&arguments, None, Some(text.input.sample())).map_err(|it| it.to_string())?;
+    let schema = schema_for(&arguments, None, Some(text.input.sample()), None)
+        .map_err(|it| it.to_string())?;
     let schema = schema.ok_or("no schema")?;
     let mut receiver =
         match Plan::of_text(text, &arguments, Some(&schema), 4_096).map_err(|it| it.to_string())? {
