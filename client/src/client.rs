@@ -455,6 +455,7 @@ impl Client {
                 found => return found,
             }
         }
+        self.check_role_in(name).await?;
         self.table_now(name).await
     }
 

@@ -73,7 +73,7 @@ pub struct Bucket {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct BucketOptions {
-    /// N. The default is 3, or the number of members if there are fewer. With a code, it is [`Code::replication`].
+    /// N. Without it, the bucket [grows](NewTable::growing), or has with a code [`Code::replication`].
     pub replication: Option<u8>,
     /// The number of replicas in each datacenter, in place of N.
     pub datacenters: Vec<(String, u8)>,
@@ -115,7 +115,9 @@ impl Client {
             let kind = NewKind::Bucket { grace_ms, code: options.code };
             let table =
                 NewTable::new(name, kind, TableOptions { replication, ..TableOptions::default() });
-            self.create(table.in_datacenters(options.datacenters.clone())).await?;
+            let is_growing = options.replication.or(present).is_none() && options.code.is_none();
+            self.create(table.growing(is_growing).in_datacenters(options.datacenters.clone()))
+                .await?;
             self.bucket(name).await
         };
         let bucket = create().await?;

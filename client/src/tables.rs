@@ -7,15 +7,32 @@ mod schema;
 pub(crate) mod sizes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quoit_protocol::TableChange;
+use quoit_protocol::rights::AskTable;
 use quoit_ring::{ClusterRecord, NodeId, TableAlteration, TableOptions};
+use quoit_session::Request;
 
 use crate::rules::Followers;
-use crate::{Client, TableChangeError};
+use crate::{Client, ReadError, TableChangeError, TableError};
 use crate::{NewKind, NewTable};
 
+/// How long a client waits to learn whether it lacks a role for a table that it has not found.
+const ROLE_PATIENCE: Duration = Duration::from_secs(2);
+
 impl Client {
+    /// Fails if the client has no role for this name, so that its record would lack such a table. Nodes of earlier releases cannot
+    /// be asked, but they show all tables.
+    pub(crate) async fn check_role_in(&self, name: &str) -> Result<(), TableError> {
+        let asked = self.perform(Request::new(AskTable { name: name.to_owned() }));
+        let outcome = self.runtime().within(ROLE_PATIENCE, asked).await.flatten();
+        match outcome.and_then(Result::err).map(|error| ReadError::from_session(error, name)) {
+            Some(error @ ReadError::Forbidden { .. }) => Err(TableError::Record(error)),
+            _ => Ok(()),
+        }
+    }
+
     /// Creates a table. If a table with this name and these options exists, nothing changes.
     ///
     /// So a program can create its tables at each start. It goes on working after somebody has

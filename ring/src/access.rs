@@ -1,4 +1,4 @@
-//! The access rules in the cluster record: roles of clients, access tokens, and revoked certificates.
+//! The access rules in the cluster record: roles of clients, access tokens, revoked certificates, and the quotas of prefixes.
 //!
 //! A client may ask any member, so the member with the fewest rules decides what the client can do. Rules in the record
 //! reach every member, also one that joins later or has lost its disk.
@@ -16,12 +16,12 @@ use serde::{Deserialize, Serialize};
 pub use change::AccessChange;
 pub use role::{Grant, ParseRoleError, Role};
 
-use crate::WallTime;
+use crate::{Quota, WallTime};
 
 /// The oldest version of both protocols with roles for prefixes, the role `monitor`, tokens that expire, and quotas that outlive their
 /// tables.
 pub const TENANTS_SINCE: u16 = 8;
-/// Maximum number of entries. A token, a revocation, and a role for one table or for all count as one entry each.
+/// Maximum number of entries. A token, a revocation, a quota, and a role for one table or for all count as one entry each.
 pub const ENTRIES_MAX: usize = 4_096;
 /// Maximum length of the name of a client or of an authority, in characters.
 pub const NAME_LENGTH_MAX: usize = 255;
@@ -43,6 +43,10 @@ pub struct Access {
     pub uses_tokens: bool,
     /// The revoked certificates.
     pub revoked: Vec<Revocation>,
+    /// The limits of all tables with a prefix together, by that prefix: `shop-*`. Only programs from
+    /// [`PREFIX_QUOTAS_SINCE`](crate::PREFIX_QUOTAS_SINCE) on can decode them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub quotas: BTreeMap<String, Quota>,
 }
 
 /// What a node needs to recognise an access token.
@@ -86,6 +90,11 @@ pub enum AccessError {
     /// A prefix is longer than what the record keeps of a long name.
     #[error("the prefix {0:?} has more than {max} characters: shorten it", max = crate::TableSchema::BEGINNING_BYTES)]
     Prefix(String),
+    /// A quota for several tables was given a whole name.
+    #[error(
+        "{0:?} is no prefix: write its beginning and a star, such as 'shop-*'; `quoit tables alter` sets the quota of one table"
+    )]
+    NoPrefix(String),
     /// The role `monitor` was limited to tables.
     #[error("the role monitor is for the whole cluster: leave out the tables")]
     MonitorOfTables,
@@ -108,6 +117,7 @@ impl Access {
         tokens: Vec::new(),
         uses_tokens: false,
         revoked: Vec::new(),
+        quotas: BTreeMap::new(),
     };
 
     /// Whether only programs from [`TENANTS_SINCE`] on can read these rules.
@@ -133,7 +143,8 @@ impl Access {
         let of_tokens =
             self.tokens.iter().map(|it| (&it.name, it.grants.as_deref().unwrap_or(&[])));
         let named = self.clients.iter().map(|(name, grants)| (name, &grants[..])).chain(of_tokens);
-        let mut entries = self.revoked.len();
+        let mut entries = self.revoked.len() + self.quotas.len();
+        self.quotas.keys().try_for_each(|prefix| check_prefix(prefix))?;
         for (name, grants) in named {
             check_name(name)?;
             entries += grants.iter().map(|grant| grant.tables.len().max(1)).sum::<usize>().max(1);
@@ -176,6 +187,13 @@ impl fmt::Display for Hex<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
+}
+
+fn check_prefix(prefix: &str) -> Result<(), AccessError> {
+    if Grant::prefix_of(prefix).is_none() {
+        return Err(AccessError::NoPrefix(beginning(prefix)));
+    }
+    Grant { role: Role::Admin, tables: vec![prefix.to_owned()] }.check()
 }
 
 fn check_name(name: &str) -> Result<(), AccessError> {

@@ -216,10 +216,13 @@ pub enum Change {
     Depart(NodeId),
     /// Chooses the members that vote on the next versions.
     Voters(Vec<NodeId>),
-    /// Stages other numbers of replicas for a table. They have no effect before [`Change::Rescale`].
+    /// Stages other numbers of replicas for a table. They have no effect before [`Change::Rescale`]. The present numbers
+    /// [end the table's growth](ClusterRecord::confirms_replicas).
     StageReplicas(TableId, Replicas),
     /// Starts the staged changes of N, which must be these ([`Layout::staged_replicas`]).
     Rescale(Vec<(TableId, Replicas)>),
+    /// Starts the changes of N for all [tables that grow](ClusterRecord::tables_to_grow).
+    Grow,
     /// A member has finished its part of the stage of a rescaling that began in this epoch ([`Rescaling::since`]).
     Ready(NodeId, Epoch),
     /// Clears those of these marks that are unchanged, because their fragments are rebuilt.

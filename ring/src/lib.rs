@@ -22,6 +22,7 @@ mod corrected;
 mod decisions;
 pub mod durability;
 mod error_text;
+pub mod growth;
 pub mod holds;
 mod hybrid;
 pub mod layout;
@@ -64,7 +65,7 @@ pub use odd_characters::odd_character_hint;
 pub use ordered::{Bucket, Companion, OrderError};
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
-pub use quota::{Quota, QuotaChange};
+pub use quota::{PREFIX_QUOTAS_SINCE, Quota, QuotaChange, SharedQuotas};
 pub use record::{
     ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
     voter_count,

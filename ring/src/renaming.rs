@@ -206,6 +206,11 @@ impl ClusterRecord {
 }
 
 impl Table {
+    /// The name of the table that a restore in place fills for a name.
+    pub fn interim_name(name: &str) -> String {
+        TableSchema::table_name(&format!("{name}.being-restored"))
+    }
+
     /// The name as its user has written it. Only that of a table with a schema can differ from [`Table::name`].
     pub fn full_name(&self) -> &str {
         self.schema.as_ref().map_or(self.role_name(), |schema| &schema.full_name)

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::growth::ReplicaChoice;
 use crate::placement::PLACEMENT_MIN;
 use crate::tracking::{Restore, Tracking};
-use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas, WallTime};
+use crate::{Bucket, Level, LevelError, Placement, Quota, Replicas, SharedQuotas, WallTime};
 
 pub use schema::{SchemaError, SchemaKey, SchemaKeyType, SchemaKeys, TableSchema};
 
@@ -249,8 +250,13 @@ pub struct Table {
     pub seat: Option<u8>,
     /// Whether the table holds volumes: its keys are their catalog and cuts, and a companion has their bytes.
     pub has_volumes: bool,
-    /// The limits of the table's rate and size.
+    /// The limits of the table's rate and size. In the record that clients get, the quotas of its prefixes are included: see
+    /// [`Table::own_quota`].
     pub quota: Quota,
+    /// The parts of `quota`, if a prefix of the name has a quota. Only in the record that clients get.
+    pub shared_quotas: Option<Arc<SharedQuotas>>,
+    /// Who has chosen N.
+    pub replica_choice: ReplicaChoice,
     /// Set if the table began as the copy of another one at a point in time.
     pub restore: Option<Arc<Restore>>,
     /// The table from which this one has last taken a name. Clients may still hold contexts of its keys.
@@ -280,6 +286,8 @@ impl Table {
             seat: None,
             has_volumes: false,
             quota: Quota::default(),
+            shared_quotas: None,
+            replica_choice: ReplicaChoice::Unknown,
             restore: None,
             predecessor: None,
             dropped: None,

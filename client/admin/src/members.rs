@@ -5,6 +5,7 @@
 mod changes;
 mod datacenters;
 mod disks;
+pub(crate) mod growth;
 mod plan;
 mod rescaling;
 

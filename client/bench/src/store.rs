@@ -134,7 +134,8 @@ async fn prepare_table(client: &Client, parameters: &Parameters) -> Result<Table
             let defaults = default_table_options(client.record().members.len());
             let options = TableOptions { policy: wanted, ..defaults };
             note(&format!("making the table {name} with N={}", options.replication));
-            client.create_tracked_table(name, options, parameters.tracking().changes()).await?;
+            let table = quoit_client::NewTable::new(name, quoit_client::NewKind::Plain, options);
+            client.create(table.growing(true).tracked(parameters.tracking().changes())).await?;
             client.table(name).await?
         }
         other => other?,

@@ -89,7 +89,8 @@ async fn prepare_table(client: &Client, name: &str) -> Result<Table, CommandErro
     if let Err(TableError::Unknown { .. }) = client.table(name).await {
         let defaults = default_table_options(client.record().members.len());
         let options = TableOptions { policy: ConflictPolicy::Register, ..defaults };
-        client.create_tracked_table(name, options, wanted.changes()).await?;
+        let table = quoit_client::NewTable::new(name, quoit_client::NewKind::Plain, options);
+        client.create(table.growing(true).tracked(wanted.changes())).await?;
     }
     wanted.turn_on(client, name).await?;
     Ok(client.table(name).await?)

@@ -1,4 +1,4 @@
-//! `quoit access`: shows and changes the roles and revocations in the cluster record.
+//! `quoit access`: shows and changes the roles, revocations and quotas of prefixes in the cluster record.
 
 mod import;
 mod list;
@@ -6,6 +6,7 @@ mod members;
 mod token;
 
 use clap::{ArgGroup, Args, Subcommand};
+use quoit_admin::limits_text;
 use quoit_client::Client;
 use quoit_ring::access::{Access, AccessChange, Grant, Hex, Role};
 use quoit_ring::{ClusterRecord, NodeId};
@@ -17,6 +18,7 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::members::MemberName;
 use crate::output::{Output, confirm, note};
+use crate::tables::QuotaArguments;
 
 /// Give roles to clients, on all nodes.
 ///
@@ -30,7 +32,7 @@ pub struct AccessArguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Show the roles, tokens and revocations in the cluster record.
+    /// Show the roles, tokens, revocations and quotas of prefixes in the cluster record.
     List,
     /// Give a client a role, in place of all that it has.
     Grant {
@@ -55,6 +57,14 @@ enum Action {
     Default {
         /// The role: none, monitor, read-only, read-write or admin.
         role: Role,
+    },
+    /// Limit all tables, buckets and volumes with a prefix together, also later ones.
+    #[command(group = ArgGroup::new("limit").required(true).multiple(true).args(["max_rate", "max_bytes"]))]
+    Quota {
+        /// The beginning of their names and a star, such as 'shop-*'.
+        prefix: String,
+        #[command(flatten)]
+        quota: QuotaArguments,
     },
     /// Remove a rule from the cluster record. Configurations, certificates and tokens then decide again.
     #[command(group = ArgGroup::new("rule").required(true))]
@@ -114,7 +124,8 @@ pub async fn restore_access(
     let tokens = missing.tokens.iter().map(|it| format!("token {} of {}", it.id(), it.name));
     let roles = missing.clients.keys().map(|name| format!("the roles of {name}"));
     let default = missing.default_role.map(|role| format!("the default role {role}"));
-    let removed = Vec::from_iter(tokens.chain(roles).chain(default)).join(", ");
+    let quotas = missing.quotas.keys().map(|prefix| format!("the quota of {prefix}"));
+    let removed = Vec::from_iter(tokens.chain(roles).chain(default).chain(quotas)).join(", ");
     if snapshot.ring_key == client.record().ring_key && !removed.is_empty() {
         note(&format!("removed from this cluster since the snapshot: {removed}"));
         if !is_agreed
@@ -149,6 +160,9 @@ pub(crate) async fn run(
             AccessChange::Grant { name: name.clone(), grant, adds: false }
         }
         Action::Default { role } => AccessChange::SetDefault(Some(*role)),
+        Action::Quota { prefix, quota } => {
+            AccessChange::Quota { prefix: prefix.clone(), changes: quota.changes() }
+        }
         Action::Forget { name: Some(name), .. } if !present.access.clients.contains_key(name) => {
             return Err(absent(&format!("roles of {name:?}")));
         }
@@ -167,6 +181,10 @@ pub(crate) async fn run(
         Action::Grant { name, .. } | Action::Deny { name } => {
             let grants = changed.access.clients.get(name).map(Vec::as_slice);
             output.text(&format!("{name}: {}\n", list::roles_text(grants)))?;
+        }
+        Action::Quota { prefix, .. } => {
+            let limits = changed.access.quotas.get(prefix).copied().and_then(limits_text);
+            output.text(&format!("{prefix}: {}\n", limits.as_deref().unwrap_or("no limits")))?;
         }
         _ => {}
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quoit_ring::access::{Access, AccessChange, TENANTS_SINCE};
-use quoit_ring::{Epoch, NodeId};
+use quoit_ring::{Epoch, NodeId, PREFIX_QUOTAS_SINCE};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
@@ -28,6 +28,7 @@ impl Describe for AskAccess {
         let is_write = matches!(self.action, AccessAction::Change(_));
         Facts {
             version_min: match &self.action {
+                AccessAction::Change(change) if change.has_quotas() => PREFIX_QUOTAS_SINCE,
                 AccessAction::Change(change) if change.is_for_tenants() => TENANTS_SINCE,
                 _ => ACCESS_SINCE,
             },

@@ -16,6 +16,7 @@ use crate::kept::{AskKeptTables, KeptTables};
 use crate::members::{AskMembers, ChangeMembers, Members};
 use crate::past::{PastPage, ReadPast};
 use crate::record::{AskNewerRecord, AskRecord, RecordAnswer};
+use crate::rights::AskTable;
 use crate::snapshot::{AskOrigins, AskPartGaps, AskSnapshots, NodeSnapshots, Origins, PartGaps};
 use crate::status::NodeStatus;
 use crate::table_change::ChangeTables;
@@ -66,6 +67,7 @@ requests! {
         ReadPast(Box<ReadPast>) = 55,
         AskNewerRecord(AskNewerRecord) = 56,
         AskKeptTables(AskKeptTables) = 57,
+        AskTable(AskTable) = 58,
     }
 }
 

@@ -4,7 +4,7 @@
 //! programs that match on all codes, and older clients could not decode it.
 
 use quoit_ring::TableKind;
-use quoit_ring::{Table, TableId, bytes_text};
+use quoit_ring::{Quota, Table, TableId, bytes_text};
 
 use crate::{ClientRequest, ClientResponse, Failure, FailureCode, Item, Key, Page, Sibling};
 
@@ -41,9 +41,19 @@ impl Exceeded {
         }
     }
 
-    /// The message of a refusal.
+    /// The message of a refusal for a table's own quota.
     #[doc(hidden)]
-    pub fn message(self, table @ Table { name, quota, .. }: &Table) -> String {
+    pub fn message(self, table: &Table) -> String {
+        self.message_about(table, &table.name, table.quota)
+    }
+
+    /// The message of a refusal for the quota of a prefix of the table.
+    #[doc(hidden)]
+    pub fn message_for_prefix(self, table: &Table, prefix: &str, quota: Quota) -> String {
+        self.message_about(table, &format!("{} and the other tables {prefix}", table.name), quota)
+    }
+
+    fn message_about(self, table: &Table, name: &str, quota: Quota) -> String {
         let beginning = self.beginning();
         let delay = match table {
             _ if table.kind() == TableKind::Bucket => {

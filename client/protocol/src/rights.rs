@@ -6,19 +6,48 @@
 //!
 //! Invariant: a request that no role allows is refused. If this node does not know the table of a request, any role is
 //! enough here, and the request fails later, when the table is looked up.
+//!
+//! Invariant: a client learns nothing about a table in which it has no role. Its record [lacks the table](Rights::limit), no refusal
+//! names the table unless the request did, and all that tells about nodes needs a role for the whole cluster.
 
 use std::collections::BTreeMap;
 
 pub use quoit_ring::access::{Grant, ParseRoleError, Role};
 use quoit_ring::{ClusterRecord, Table, TableId};
+use serde::{Deserialize, Serialize};
 
-use crate::facts::Needs;
+use crate::facts::{Describe, Facts, Label, Needs, Part};
 use crate::share::{Tenant, leaves_room};
 use crate::transaction::Step;
-use crate::{ChangeTables, ClientRequest, TableChange};
+use crate::{AskRecord, ChangeTables, ClientRequest, RecordAnswer, TableChange};
+
+/// Like [`AskRecord`], but refused if the client has no role for this name, whether or not a table has it. So a client whose record
+/// lacks a table learns that it needs a role, and the attempt is in the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskTable {
+    /// The name of the table.
+    pub name: String,
+}
+
+impl AskTable {
+    /// The oldest client protocol with this request.
+    pub const SINCE: u16 = 9;
+}
+
+impl Describe for AskTable {
+    type Answer = Box<RecordAnswer>;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts { version_min: Self::SINCE, label: Some(Label::Status), ..AskRecord {}.facts() }
+    }
+
+    fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
+        report(Part::TableName, self.name.len());
+    }
+}
 
 /// The name and the permissions of a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Rights {
     name: String,
     /// Whether the client has the certificate of a node.
@@ -34,7 +63,7 @@ pub struct Rights {
 /// The permission that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// See the members and the tables. Any role in any table is enough.
+    /// See the members, and the tables in which the client has a role. Any role in any table is enough.
     Connect,
     /// Read this table.
     Read(&'a str),
@@ -109,6 +138,28 @@ impl Rights {
             .fold(self.everywhere, Role::max)
     }
 
+    /// Whether the client may know the name and the definition of a table.
+    pub fn sees(&self, table: &str) -> bool {
+        self.role_in(table) > Role::None
+    }
+
+    /// Whether the client [sees](Self::sees) all tables that there can be.
+    pub fn sees_all_tables(&self) -> bool {
+        self.everywhere > Role::None
+    }
+
+    /// A record without the tables that the client does not [see](Self::sees); `None` if it has no such table. Only its form
+    /// [for clients](ClusterRecord::for_clients) is complete in itself.
+    pub fn limit(&self, record: &ClusterRecord) -> Option<ClusterRecord> {
+        let is_seen = |table: &Table| table.is_hidden() || self.sees(table.role_name());
+        if self.sees_all_tables() || record.tables.iter().all(is_seen) {
+            return None;
+        }
+        let mut limited = record.clone();
+        limited.tables.retain(is_seen);
+        Some(limited)
+    }
+
     /// Whether the client may see the keys that monitoring shows, such as hot keys.
     pub fn sees_all_keys(&self) -> bool {
         self.everywhere >= Role::ReadOnly
@@ -148,23 +199,48 @@ impl Rights {
         })
     }
 
+    /// Like [`Self::refuse`], for a table that a request names by its id. Ids are easy to guess, so the reason has the name only if the
+    /// client sees the table.
+    pub fn refuse_by_id<'a>(
+        &self,
+        table: &'a Table,
+        need: fn(&'a str) -> Need<'a>,
+    ) -> Option<String> {
+        let reason = self.refuse(need(table.role_name()))?;
+        Some(if self.sees(table.role_name()) {
+            reason
+        } else {
+            format!(
+                "{} may not use the table with the id {}: its role there is none; an administrator can grant one with `quoit access grant`",
+                self.name, table.id.0
+            )
+        })
+    }
+
     /// Checks whether a client may send a request. Returns the reason for a refusal, or `None` if the request is
     /// allowed. `record` has the names of the tables.
-    pub fn forbid(
+    pub fn forbid<'a>(
         &self,
         message: &ClientRequest,
-        record: Option<&ClusterRecord>,
+        record: Option<&'a ClusterRecord>,
     ) -> Option<String> {
-        let name_of = |table: TableId| {
-            record.and_then(|record| record.table_or_owner(table)).map(Table::role_name)
+        let by_id = |table: TableId, need: fn(&'a str) -> Need<'a>| match record
+            .and_then(|it| it.table_or_owner(table))
+        {
+            Some(table) => self.refuse_by_id(table, need),
+            None => self.refuse(Need::Connect),
         };
-        let refuse = |needs| {
-            self.refuse(match needs {
-                Needs::Read(table) => name_of(table).map_or(Need::Connect, Need::Read),
-                Needs::Write(table) => name_of(table).map_or(Need::Connect, Need::Write),
-                Needs::Other(need) => need,
-            })
+        let refuse = |needs| match needs {
+            Needs::Read(table) => by_id(table, Need::Read),
+            Needs::Write(table) => by_id(table, Need::Write),
+            Needs::Other(need) => self.refuse(need),
         };
+        if let ClientRequest::AskTable(AskTable { name }) = message
+            && !self.sees(name)
+        {
+            // The reason goes to the audit log, and the name may have any length.
+            return self.refuse(Need::Read(&String::from_iter(name.chars().take(80))));
+        }
         if let ClientRequest::Transact(transact) = message {
             let needs = |step: &Step| match step.work.writes() {
                 true => Needs::Write(step.table),

@@ -1,5 +1,6 @@
 //! Changes of the cluster's tables.
 
+use quoit_ring::growth::{GROWTH_SINCE, REPLICAS_UNCHOSEN};
 use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
 use quoit_ring::{
     ConflictPolicy, Epoch, QuotaChange, RENAMING_SINCE, Renaming, TableAlteration, TableId,
@@ -15,7 +16,7 @@ use crate::quota::QUOTAS_SINCE;
 use crate::rights::Need;
 use crate::version::PROTOCOL_VERSION_MIN;
 
-/// A change of the cluster's tables.
+/// A change of the cluster's tables. A new table gets the cluster's default N if its options have [`REPLICAS_UNCHOSEN`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableChange {
     /// Create a table. If a table with this name and these options exists, nothing changes. Options that an alteration
@@ -226,6 +227,32 @@ impl TableChange {
         }
     }
 
+    /// Whether the change creates a table, and leaves its N to the nodes.
+    pub fn leaves_replicas_open(&self) -> bool {
+        matches!(
+            self,
+            Self::Create { options, .. }
+                | Self::CreateWithSchema { options, .. }
+                | Self::CreateTracked { options, .. }
+                | Self::CreateOrdered { options, .. }
+                | Self::CreateForVolumes { options, .. }
+                if options.replication == REPLICAS_UNCHOSEN
+        )
+    }
+
+    /// Sets the N of a new table, if the change [leaves it open](Self::leaves_replicas_open).
+    pub fn fill_in_replicas(&mut self, replicas: u8) {
+        if let Self::Create { options, .. }
+        | Self::CreateWithSchema { options, .. }
+        | Self::CreateTracked { options, .. }
+        | Self::CreateOrdered { options, .. }
+        | Self::CreateForVolumes { options, .. } = self
+            && options.replication == REPLICAS_UNCHOSEN
+        {
+            options.replication = replicas;
+        }
+    }
+
     /// Whether the change creates an index with several fields in a key.
     pub fn creates_composite_index(&self) -> bool {
         self.tracking().iter().any(TrackingChange::creates_composite_index)
@@ -234,6 +261,7 @@ impl TableChange {
     /// The oldest client protocol that has this change.
     pub fn version_min(&self) -> u16 {
         match self {
+            _ if self.leaves_replicas_open() => GROWTH_SINCE,
             _ if self.tracking().iter().any(TrackingChange::concerns_history) => HISTORY_SINCE,
             _ if self.creates_composite_index() => IndexDefinition::COMPOSITE_SINCE,
             // Older nodes do not know the policy, and could not read the request.

@@ -11,7 +11,8 @@
 ///   the changes of members with names, ordered tables, buckets, quotas, [`ExportKeys`](crate::ExportKeys), and the requests in [`backup`](crate::backup), [`index`](crate::index) and [`founding`](crate::founding).
 /// - 8: [`RunScrub`](crate::RunScrub), [`AskNewerRecord`](crate::AskNewerRecord), the jobs in a status, the attempt of an edit, the rules for [tenants](quoit_ring::access::TENANTS_SINCE), [`AskPartGaps`](crate::snapshot::AskPartGaps),
 ///   composite indexes, and [point-in-time recovery](crate::past).
-/// - 9: the changes that move names, and the list of [kept tables](crate::kept).
+/// - 9: the changes that move names, the list of [kept tables](crate::kept),
+///   [`AskTable`](crate::rights::AskTable), [quotas of prefixes](quoit_ring::PREFIX_QUOTAS_SINCE), and tables whose N [nobody chooses](quoit_ring::growth).
 ///
 /// At most one field of a message may be left out while it has its default, and it must be the last one. With two
 /// such fields, a decoder would take the second for the first.

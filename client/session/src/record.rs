@@ -33,14 +33,21 @@ impl Session {
         }
     }
 
-    /// Adopts a checked record if it is newer than the session's own.
+    /// Adopts a checked record if it is newer than the session's own, or shows further tables of the same version. The latter happens
+    /// when a node's configuration or a new certificate gives the client another role.
     pub(crate) fn adopt(
         &mut self,
         now: Instant,
         record: Arc<ClusterRecord>,
         effects: &mut Vec<Effect>,
     ) {
-        if self.record.as_ref().is_some_and(|own| own.epoch >= record.epoch) {
+        let has_all = |own: &ClusterRecord| {
+            record.tables.iter().all(|table| own.table_by_id(table.id).is_some())
+        };
+        let is_known = |own: &ClusterRecord| {
+            own.epoch > record.epoch || (own.epoch == record.epoch && has_all(own))
+        };
+        if self.record.as_deref().is_some_and(is_known) {
             return;
         }
         self.record = Some(Arc::clone(&record));

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use quoit_protocol::TableChange;
+use quoit_ring::growth::{REPLICAS_DEFAULT, REPLICAS_UNCHOSEN, ReplicaChoice};
 use quoit_ring::{Code, Epoch};
 
 use crate::tracking::TrackingChange;
 use crate::{
-    Client, ClusterRecord, ConflictPolicy, TableChangeError, TableKind, TableOptions, TableSchema,
+    Client, ClusterRecord, ConflictPolicy, FailureCode, TableChangeError, TableKind, TableOptions,
+    TableSchema,
 };
-
-/// N of a table with a schema, if the cluster has as many members.
-const REPLICATION: usize = 3;
 
 /// A table that is to be created.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,6 +26,8 @@ pub struct NewTable {
     pub datacenters: Vec<(String, u8)>,
     /// The feed and the indexes that are active from the start.
     pub tracking: Vec<TrackingChange>,
+    /// Whether the cluster chooses N in place of `options`: see [`NewTable::growing`].
+    pub is_growing: bool,
 }
 
 /// The [`TableKind`] of a new table, with what that kind needs.
@@ -39,7 +40,7 @@ pub enum NewKind {
     Items {
         /// The schema. Its name replaces that of the table.
         schema: Box<TableSchema>,
-        /// N. The default is 3, or the number of members if that is less.
+        /// N. Without it, the table [grows](NewTable::growing).
         replication: Option<u8>,
     },
     /// See [`Client::create_ordered_table`].
@@ -58,10 +59,12 @@ pub enum NewKind {
 impl NewTable {
     /// A table without a feed and indexes, with the same N in all datacenters.
     pub fn new(name: &str, kind: NewKind, options: TableOptions) -> Self {
-        Self { name: name.to_owned(), kind, options, datacenters: Vec::new(), tracking: Vec::new() }
+        let (datacenters, tracking) = (Vec::new(), Vec::new());
+        Self { name: name.to_owned(), kind, options, datacenters, tracking, is_growing: false }
     }
 
-    /// A table of the same kind as another one, which may be in another cluster.
+    /// A table of the same kind as another one, which may be in another cluster. It [grows](Self::growing) if the other one does, or
+    /// if `options` have fewer replicas than both the other table and the default.
     pub fn like(name: &str, other: &quoit_ring::Table, options: TableOptions) -> Self {
         let kind = match other.kind() {
             TableKind::Plain | TableKind::Hidden { .. } => NewKind::Plain,
@@ -79,7 +82,27 @@ impl NewTable {
                 NewKind::Items { schema: Box::new(schema), replication: Some(options.replication) }
             }
         };
-        Self::new(name, kind, options)
+        let is_unchosen =
+            matches!(other.replica_choice, ReplicaChoice::Nobody | ReplicaChoice::Cancelled);
+        let is_reduced = options.replication < other.replicas_max().min(REPLICAS_DEFAULT);
+        Self::new(name, kind, options).growing(is_unchosen || is_reduced)
+    }
+
+    /// Sets whether the cluster chooses N: 3, or the number of members if that is less. Such a table gets further replicas by itself when
+    /// members join, up to 3. Numbers for [datacenters](Self::in_datacenters) take precedence.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_client(async |client| {
+    /// use quoit_client::{NewKind, NewTable, TableOptions};
+    ///
+    /// let table = NewTable::new("orders", NewKind::Plain, TableOptions::default()).growing(true);
+    /// let record = client.create(table).await?;
+    /// assert!(record.table("orders").is_some_and(|it| it.grows_by_itself()));
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn growing(self, is_growing: bool) -> Self {
+        Self { is_growing, ..self }
     }
 
     /// Sets the number of replicas in each datacenter.
@@ -118,7 +141,7 @@ impl NewTable {
     #[doc(hidden)]
     pub fn into_change(self, since: Epoch) -> TableChange {
         use TableChange::*;
-        let Self { name, kind, options, datacenters, tracking } = self;
+        let Self { name, kind, options, datacenters, tracking, .. } = self;
         let (grace_ms, code) = match kind {
             NewKind::Bucket { grace_ms, code } => (Some(grace_ms), code),
             _ => (None, None),
@@ -155,10 +178,8 @@ impl Client {
             if schema.created_by == (0, 0) {
                 schema.created_by = self.runtime().new_id();
             }
-            let replication = match replication {
-                Some(replication) => *replication,
-                None => self.default_replication().await,
-            };
+            table.is_growing |= replication.is_none();
+            let replication = replication.unwrap_or(REPLICAS_DEFAULT);
             table.options = TableOptions { replication, ..TableOptions::default() };
         }
         for change in &mut table.tracking {
@@ -168,6 +189,10 @@ impl Client {
         }
         if table.kind != NewKind::Plain {
             table.options.policy = ConflictPolicy::Register;
+        }
+        let is_growing = table.is_growing && table.datacenters.is_empty();
+        if is_growing {
+            table.options.replication = self.default_replication().await;
         }
         let record = self.record();
         if !table.datacenters.is_empty() {
@@ -179,10 +204,22 @@ impl Client {
             .map_err(TableChangeError::Options)?;
         if table.kind == NewKind::Volumes && !table.tracking.is_empty() {
             return Err(TableChangeError::Refused {
-                code: crate::FailureCode::Invalid,
+                code: FailureCode::Invalid,
                 message: quoit_ring::OrderError::VolumeOption.to_string(),
                 trail: crate::Trail::default(),
             });
+        }
+        // With 3 replicas, a new table has nothing to grow. One that exists may still have fewer.
+        let is_small = table.options.replication < REPLICAS_DEFAULT
+            || record.table(&table.name).is_some_and(|it| it.replicas_max() < REPLICAS_DEFAULT);
+        if is_growing && is_small {
+            let mut open = table.clone();
+            open.options.replication = REPLICAS_UNCHOSEN;
+            match self.change_tables(&table.name, open.into_change(record.epoch)).await {
+                // The nodes are of an earlier release.
+                Err(TableChangeError::Refused { code: FailureCode::Protocol, .. }) => {}
+                outcome => return outcome,
+            }
         }
         self.change_tables(&table.name.clone(), table.into_change(record.epoch)).await
     }
@@ -200,12 +237,12 @@ impl Client {
         Ok(numbers)
     }
 
-    /// The number of members may have grown since this client has last heard of it, and N can never be raised.
+    /// The number of members may have grown since this client has last heard of it.
     async fn default_replication(&self) -> u8 {
         let mut record = self.record();
-        if record.members.len() < REPLICATION {
+        if record.default_replicas() < REPLICAS_DEFAULT {
             record = self.refresh_record().await.unwrap_or(record);
         }
-        u8::try_from(record.members.len().min(REPLICATION)).expect("a small number")
+        record.default_replicas()
     }
 }

@@ -4,12 +4,47 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quoit_protocol::TableChange;
+use quoit_protocol::access::{AccessAction, AskAccess};
 use quoit_ring::TableKind;
+use quoit_ring::access::AccessChange;
 
 use crate::{
-    Client, ClusterRecord, Exceeded, Profile, QuotaChange, ReadError, Table, TableChangeError,
-    Throttling, WriteError,
+    Client, ClusterRecord, Exceeded, Profile, Quota, QuotaChange, ReadError, Table,
+    TableChangeError, Throttling, WriteError,
 };
+
+impl Client {
+    /// Changes the limits of all tables, buckets and volumes with a prefix together, and returns them. They also hold for later tables,
+    /// beside the [limits of each one](Table::change_quota). Only an administrator of the whole cluster may.
+    ///
+    /// ```
+    /// # quoit_sandbox::with_client(async |client| {
+    /// use std::num::NonZeroU64;
+    /// use quoit_client::QuotaChange;
+    ///
+    /// let limit = NonZeroU64::new(30 << 30);
+    /// let quota = client.change_prefix_quota("cart*", [QuotaChange::Bytes(limit)]).await?;
+    /// assert_eq!(quota.bytes_max, limit);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// See [`TableChangeError`]. The first such quota of an upgraded cluster needs all members connected and upgraded.
+    pub async fn change_prefix_quota(
+        &self,
+        prefix: &str,
+        changes: impl IntoIterator<Item = QuotaChange>,
+    ) -> Result<Quota, TableChangeError> {
+        let changes = Vec::from_iter(changes);
+        let change = Box::new(AccessChange::Quota { prefix: prefix.to_owned(), changes });
+        let request = AskAccess { action: AccessAction::Change(change), deadline_ms: 0 };
+        let answer = self.ask(None, request).await.ok_or(TableChangeError::Closed)?;
+        let answer = answer.map_err(|error| TableChangeError::from_session(error, prefix))?;
+        // The change is made, also if this client learns of it only with its first refusal.
+        _ = self.refresh_record().await;
+        Ok(answer.rules.quotas.get(prefix).copied().unwrap_or_default())
+    }
+}
 
 impl Table {
     /// Changes the limits of this table or bucket. Only an administrator of the whole cluster may.

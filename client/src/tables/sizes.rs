@@ -77,7 +77,16 @@ impl Client {
     /// # Errors
     /// The client has no role for the whole cluster.
     pub async fn table_sizes(&self, patience: Duration) -> Result<TableSizes, StatusError> {
-        let record = self.record();
+        self.sizes_in(&self.record(), patience).await
+    }
+
+    /// As [`Client::table_sizes`], for the tables of another record.
+    #[doc(hidden)]
+    pub async fn sizes_in(
+        &self,
+        record: &ClusterRecord,
+        patience: Duration,
+    ) -> Result<TableSizes, StatusError> {
         let mut deadline = self.runtime().sleep(patience.min(PATIENCE_MAX));
         let mut missing: Vec<NodeId> = record.members.iter().map(|member| member.id).collect();
         let ask = |&node| async move { (node, self.status(node).await) };
@@ -94,7 +103,7 @@ impl Client {
                 Err(_) => {}
             }
         }
-        Ok(TableSizes::of(&record, &answers))
+        Ok(TableSizes::of(record, &answers))
     }
 }
 
@@ -108,7 +117,7 @@ impl TableSizes {
     /// Computes the sizes from the status of each member that has answered.
     pub fn of(record: &ClusterRecord, answers: &BTreeMap<NodeId, NodeStatus>) -> Self {
         let mut tables = BTreeMap::<Placement, Vec<TableId>>::new();
-        for table in record.visible_tables() {
+        for table in record.owning_tables() {
             for id in table.with_hidden_tables() {
                 tables.entry(table.placement_of(id)).or_default().push(id);
             }
@@ -158,6 +167,12 @@ impl TableSizes {
         );
         let bytes = holders.filter_map(|it| Some(self.get(it.of(table.id))?.bytes));
         Some(TableSize { bytes: bytes.fold(size.bytes, u64::saturating_add), ..size })
+    }
+
+    /// The sum of the [stored bytes](Self::stored_bytes) of all tables that [count for](Table::counts_for) a name or a prefix.
+    pub fn bytes_for_quota(&self, record: &ClusterRecord, quota_name: &str) -> Option<u64> {
+        let mut tables = record.tables.iter().filter(|table| table.counts_for(quota_name));
+        tables.try_fold(0_u64, |sum, it| Some(sum.saturating_add(self.stored_bytes(record, it)?)))
     }
 
     /// The size that counts for [`Quota::bytes_max`](crate::Quota::bytes_max): that of a table and its hidden tables, in all replicas.

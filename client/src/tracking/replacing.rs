@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quoit_protocol::schema::refusal_by_protection;
 use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ClusterRecord, Renaming, Table, TableSchema, WallTime};
+use quoit_ring::{ClusterRecord, Renaming, Table, WallTime};
 
 use super::{Awaited, WaitError};
 use crate::{Client, NewTable, TableChangeError};
@@ -120,5 +120,5 @@ impl Client {
 /// The name of the table that is being filled for a name. It is the same each time, so that a later call finds what an earlier one has left.
 #[doc(hidden)]
 pub fn interim_name(name: &str) -> String {
-    TableSchema::table_name(&format!("{name}.being-restored"))
+    Table::interim_name(name)
 }

@@ -23,7 +23,7 @@ use quoit_protocol::{
 };
 use quoit_ring::access::{Access, TENANTS_SINCE};
 use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition};
-use quoit_ring::{ClusterRecord, TableId};
+use quoit_ring::{ClusterRecord, PREFIX_QUOTAS_SINCE, TableId};
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
 use crate::log_target;
@@ -75,10 +75,16 @@ impl Callers {
         }
     }
 
-    /// Takes the roles of the node's configuration.
-    pub(crate) fn set_rules(&mut self, rules: AccessRules) {
+    /// Takes the roles of the node's configuration. Returns the [informed](Self::informed) clients that may see further tables now. No new
+    /// version of the record tells them of these.
+    pub(crate) fn set_rules(&mut self, rules: AccessRules) -> Vec<ConnectionId> {
+        let limited = self.connected.iter().filter(|(_, it)| !it.rights.sees_all_tables());
+        let before: HashMap<_, _> = limited.map(|(id, it)| (*id, Arc::clone(&it.rights))).collect();
         self.rules = rules;
         self.judge_all();
+        let has_changed =
+            |id: &ConnectionId| before.get(id).is_some_and(|it| *it != self.connected[id].rights);
+        self.informed().filter(has_changed).collect()
     }
 
     /// Takes the rules of a cluster record. Returns whether they have changed.
@@ -120,6 +126,7 @@ impl Callers {
 
     /// Leaves out of an answer what its client may not see, or would not understand.
     pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        self.withhold_tables(connection, message);
         if matches!(message, ClientResponse::Welcome(_) | ClientResponse::Record(_))
             && !self.knows(connection, IndexDefinition::COMPOSITE_SINCE)
         {
@@ -134,8 +141,12 @@ impl Callers {
                 }
                 return self.withhold_rules(connection, message);
             }
-            ClientResponse::Access(answer) if !self.knows(connection, TENANTS_SINCE) => {
-                return answer.rules.simplify();
+            ClientResponse::Access(answer) if !self.knows(connection, PREFIX_QUOTAS_SINCE) => {
+                answer.rules.quotas.clear();
+                if !self.knows(connection, TENANTS_SINCE) {
+                    answer.rules.simplify();
+                }
+                return;
             }
             ClientResponse::Status(status) => {
                 let sees_keys =
@@ -158,6 +169,28 @@ impl Callers {
         }
     }
 
+    /// Leaves the tables out of the record for a client in which it has no role.
+    fn withhold_tables(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        let Some(shown) = record_for_clients(message) else { return };
+        let Some(caller) = self.connected.get(&connection) else { return *shown = None };
+        if let Some(limited) = shown.as_ref().and_then(|record| caller.rights.limit(record)) {
+            *shown = Some(limited.into());
+        }
+    }
+
+    /// Divides clients into groups for which [`Self::adapt`] gives the same record, so that each form is encoded once. No group is empty.
+    pub(crate) fn with_equal_records(&self, clients: Vec<ConnectionId>) -> Vec<Vec<ConnectionId>> {
+        let mut groups: HashMap<_, Vec<ConnectionId>> = HashMap::new();
+        for connection in clients {
+            let Some(Caller { rights, version, .. }) = self.connected.get(&connection) else {
+                continue;
+            };
+            let limited = Some(rights).filter(|it| !it.sees_all_tables());
+            groups.entry((version, limited)).or_default().push(connection);
+        }
+        groups.into_values().collect()
+    }
+
     /// Replaces the events of a feed by a refusal, if the client has lost its role while the request waited for them.
     pub(crate) fn withhold_events(
         &self,
@@ -169,7 +202,7 @@ impl Callers {
         let refusal = || {
             let table =
                 record?.table_by_id(self.in_flight.get(&(connection, request))?.watched?)?;
-            self.connected.get(&connection)?.rights.refuse(Need::Read(&table.name))
+            self.connected.get(&connection)?.rights.refuse_by_id(table, Need::Read)
         };
         if matches!(message, ClientResponse::Lane(_))
             && let Some(reason) = refusal()
@@ -188,6 +221,13 @@ impl Callers {
         }
         if !self.knows(connection, quoit_ring::RENAMING_SINCE) {
             record.hide_kept_tables();
+        }
+        if !self.knows(connection, PREFIX_QUOTAS_SINCE)
+            && let Some(extension) = &mut record.extension
+        {
+            // Nodes then refuse to recover from this record, which lacks what the client cannot decode.
+            extension.version = extension.version.min(TENANTS_SINCE);
+            extension.access.quotas.clear();
         }
         if !self.knows(connection, TENANTS_SINCE)
             && let Some(extension) = &mut record.extension
@@ -384,13 +424,18 @@ fn records_in(message: &mut ClientResponse) -> Vec<&mut ClusterRecord> {
     members.record.iter_mut().chain(accepted).collect()
 }
 
+/// The place of the record for clients, if an answer has one.
+fn record_for_clients(message: &mut ClientResponse) -> Option<&mut Option<SharedRecord>> {
+    match message {
+        ClientResponse::Welcome(welcome) => Some(&mut welcome.record),
+        ClientResponse::Record(answer) => Some(&mut answer.record),
+        _ => None,
+    }
+}
+
 /// Leaves the composite indexes out of the record for clients, because an older client could not decode any part of it.
-pub(crate) fn withhold_composite_indexes(message: &mut ClientResponse) {
-    let shared = match message {
-        ClientResponse::Welcome(welcome) => &mut welcome.record,
-        ClientResponse::Record(answer) => &mut answer.record,
-        _ => return,
-    };
+fn withhold_composite_indexes(message: &mut ClientResponse) {
+    let Some(shared) = record_for_clients(message) else { return };
     if let Some(shared) = shared.as_mut().filter(|record| record.has_composite_index()) {
         let mut record = ClusterRecord::clone(shared);
         record.hide_tracking_of_protocol_8();
@@ -598,6 +643,35 @@ mod tests {
             let have_rules = records.map(|records| records.map(|it| it.extension.is_some()));
             assert_eq!(have_rules, expected, "{bearer:?}, version {version}");
         }
+    }
+
+    #[test]
+    fn a_client_of_any_version_gets_only_the_tables_of_its_role_and_no_quota_that_it_cannot_decode()
+    {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let changes = vec![quoit_ring::QuotaChange::Rate(Some(std::num::NonZeroU64::MIN))];
+        let quota = quoit_ring::access::AccessChange::Quota { prefix: "t*".to_owned(), changes };
+        let record = tracked_record(address).with_access(&quota, WallTime(0)).unwrap();
+        let mut callers = callers();
+        let roles = [&["t"][..], &["other"], &[], &["t"]];
+        let clients = (1..).map(ConnectionId).zip(roles.into_iter().zip([8, 8, 8, 5]));
+        for (connection, (tables, version)) in clients {
+            let tables = Vec::from_iter(tables.iter().map(|it| (*it).to_owned()));
+            let count = usize::from(tables != ["other"]);
+            let grants = Some(vec![Grant { role: Role::Admin, tables }]);
+            let bearer = Bearer::Client(NamedClient { name: "shop".to_owned(), grants });
+            callers.rights(connection, || Some((Arc::new(bearer), address)));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let told = RecordAnswer { record: Some(record.clone().into()), time: HybridTime::ZERO };
+            let mut answer = Box::new(told).into();
+            callers.adapt(connection, &mut answer);
+            let shown = record_for_clients(&mut answer).unwrap().as_ref().unwrap().for_clients();
+            assert_eq!((shown.tables.len(), shown.check_for_clients()), (count, Ok(())));
+        }
+        assert_eq!(callers.with_equal_records(callers.informed().collect()).len(), 4);
+        let mut whole = record.clone();
+        callers.withhold_unknown(ConnectionId(3), &mut whole);
+        assert_eq!((whole.version(), whole.access().quotas.len()), (8, 0));
     }
 
     #[test]

@@ -69,6 +69,7 @@ impl FileRules {
             tokens: tokens.to_vec(),
             uses_tokens: !tokens.is_empty(),
             revoked: revocations(tls),
+            ..Access::default()
         };
         let authorities = Parsed::read_pem(&tls.authority_pem).unwrap_or_default();
         let authorities = authorities.into_iter().map(|authority| authority.subject).collect();

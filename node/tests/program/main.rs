@@ -20,6 +20,7 @@ mod datacenters;
 mod directories;
 mod disks;
 mod generated_page;
+mod growth;
 mod http;
 mod items;
 mod jobs;

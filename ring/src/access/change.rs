@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Access, AccessError, Grant, Hex, Role, TENANTS_SINCE, TOKEN_ID_BYTES};
-use crate::{ClusterRecord, Epoch, WallTime};
+use super::{Access, AccessError, Grant, Hex, Role, TENANTS_SINCE, TOKEN_ID_BYTES, check_prefix};
+use crate::{ClusterRecord, Epoch, PREFIX_QUOTAS_SINCE, Quota, QuotaChange, WallTime};
 
 /// How long a revocation outlives its certificate, in milliseconds. Each node judges a certificate by its own clock,
 /// which may be behind. An expired token stays as long, so that the audit log can name it.
@@ -31,12 +31,19 @@ pub enum AccessChange {
     },
     /// Remove the roles of the client with this name from the record.
     Forget(String),
-    /// Add these tokens and revocations, and those of these roles about which the record says nothing yet.
+    /// Add these tokens and revocations, and those of these roles and quotas about which the record says nothing yet.
     Add(Access),
     /// Delete the tokens with these hashes.
     DeleteTokens(BTreeSet<[u8; 32]>),
     /// Remove the revocations with these serial numbers.
     ForgetRevoked(BTreeSet<Vec<u8>>),
+    /// Change the limits of all tables with a prefix together.
+    Quota {
+        /// The beginning of their names and a star: `shop-*`.
+        prefix: String,
+        /// The changes.
+        changes: Vec<QuotaChange>,
+    },
 }
 
 impl AccessChange {
@@ -46,7 +53,18 @@ impl AccessChange {
             Self::SetDefault(role) => *role == Some(Role::Monitor),
             Self::Grant { grant, .. } => grant.is_for_tenants(),
             Self::Add(rules) => rules.is_for_tenants(),
-            Self::Forget(_) | Self::DeleteTokens(_) | Self::ForgetRevoked(_) => false,
+            Self::Forget(_)
+            | Self::DeleteTokens(_)
+            | Self::ForgetRevoked(_)
+            | Self::Quota { .. } => false,
+        }
+    }
+
+    /// Whether only nodes from [`PREFIX_QUOTAS_SINCE`] on can follow the change.
+    pub fn has_quotas(&self) -> bool {
+        match self {
+            Self::Add(rules) => !rules.quotas.is_empty(),
+            other => matches!(other, Self::Quota { .. }),
         }
     }
 }
@@ -62,6 +80,11 @@ impl fmt::Display for AccessChange {
                 return write!(f, "grant {name} also {grant}");
             }
             Self::Forget(name) => return write!(f, "forget the roles of {name}"),
+            Self::Quota { prefix, changes } => {
+                let is_measured = changes.iter().all(|it| matches!(it, QuotaChange::Measured(_)));
+                let verb = if is_measured { "note the size" } else { "change the quota" };
+                return write!(f, "{verb} of {}", super::beginning(prefix));
+            }
             Self::Add(rules) => {
                 let default =
                     rules.default_role.iter().map(|role| format!("add the default role {role}"));
@@ -69,7 +92,14 @@ impl fmt::Display for AccessChange {
                 let tokens =
                     rules.tokens.iter().map(|it| format!("add token {} of {}", it.id(), it.name));
                 let revoked = rules.revoked.iter().map(|it| format!("revoke {}", Hex(&it.serial)));
-                default.chain(clients).chain(tokens).chain(revoked).take(SHOWN_MAX).collect()
+                let quotas = rules.quotas.keys().map(|name| format!("add the quota of {name}"));
+                default
+                    .chain(clients)
+                    .chain(tokens)
+                    .chain(revoked)
+                    .chain(quotas)
+                    .take(SHOWN_MAX)
+                    .collect()
             }
             Self::DeleteTokens(hashes) => hashes
                 .iter()
@@ -104,7 +134,9 @@ impl ClusterRecord {
         access.revoked.retain(|revocation| revocation.expires.is_none_or(is_needed));
         access.tokens.retain(|token| token.expires.is_none_or(is_needed));
         access.check()?;
-        if access.is_for_tenants() {
+        if !access.quotas.is_empty() {
+            next.require_version(PREFIX_QUOTAS_SINCE);
+        } else if access.is_for_tenants() {
             next.require_version(TENANTS_SINCE);
         }
         Ok(next)
@@ -134,6 +166,12 @@ impl Access {
             AccessChange::ForgetRevoked(serials) => {
                 self.revoked.retain(|revocation| !serials.contains(&revocation.serial));
             }
+            AccessChange::Quota { prefix, changes } => {
+                check_prefix(prefix)?;
+                let before = self.quotas.remove(prefix).unwrap_or_default();
+                let quota = changes.iter().copied().fold(before, Quota::changed);
+                self.quotas.extend(quota.is_set().then(|| (prefix.clone(), quota)));
+            }
         }
         Ok(())
     }
@@ -146,6 +184,7 @@ impl Access {
         self.tokens.append(&mut missing.tokens);
         self.uses_tokens |= !self.tokens.is_empty();
         self.revoked.append(&mut missing.revoked);
+        self.quotas.append(&mut missing.quotas);
     }
 
     /// Those of these rules about which `other` says nothing, each once.
@@ -155,12 +194,17 @@ impl Access {
             other.revoked.iter().map(|it| it.certificate()).collect();
         let clients = self.clients.iter().filter(|(name, _)| !other.clients.contains_key(*name));
         let revoked = self.revoked.iter().filter(|it| certificates.insert(it.certificate()));
+        let quotas = self.quotas.iter().filter(|(name, _)| !other.quotas.contains_key(*name));
         Self {
             default_role: self.default_role.filter(|_| other.default_role.is_none()),
             clients: clients.map(|(name, grants)| (name.clone(), grants.clone())).collect(),
             tokens: self.tokens.iter().filter(|token| hashes.insert(token.hash)).cloned().collect(),
             uses_tokens: false,
             revoked: revoked.cloned().collect(),
+            // The size was that of other tables.
+            quotas: quotas
+                .map(|(name, it)| (name.clone(), Quota { is_full: false, ..*it }))
+                .collect(),
         }
     }
 }

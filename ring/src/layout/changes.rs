@@ -205,6 +205,10 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::Abandon(vnodes) => draft.abandon(vnodes)?,
         Change::Depart(node) => draft.depart(*node)?,
         Change::Voters(voters) => draft.choose_voters(voters)?,
+        Change::StageReplicas(table, replicas) if record.confirms_replicas(*table, replicas) => {
+            draft.confirm_replicas(*table)?
+        }
+        Change::Grow => draft.grow()?,
         Change::StageReplicas(table, replicas) => draft.stage_replicas(*table, replicas)?,
         Change::Rescale(staged) => draft.start_rescalings(staged)?,
         Change::Ready(node, since) => draft.note_ready(*node, *since)?,

@@ -11,7 +11,7 @@
 //! accept. The name of its placement is an additional field.
 //!
 //! A schema is an additional field too. Older clients skip it, and see a `register` table. So are the marks of a rescaling,
-//! feeds, indexes, histories, restores, the table of decisions, quotas, and the marks of ordered tables, buckets and volumes.
+//! feeds, indexes, histories, restores, the table of decisions, quotas, who has chosen N, and the marks of ordered tables, buckets and volumes.
 
 use std::sync::Arc;
 
@@ -19,8 +19,9 @@ use serde::ser::{SerializeMap, SerializeStruct};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
+use crate::growth::ReplicaChoice;
 use crate::tracking::{History, Restore, Tracking};
-use crate::{Bucket, Placement, Quota, WallTime};
+use crate::{Bucket, Placement, Quota, SharedQuotas, WallTime};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -60,6 +61,10 @@ pub(super) struct EncodedTable {
     #[serde(default)]
     quota: Quota,
     #[serde(default)]
+    shared_quotas: Option<SharedQuotas>,
+    #[serde(default)]
+    replica_choice: ReplicaChoice,
+    #[serde(default)]
     history: Option<History>,
     #[serde(default)]
     restore: Option<Restore>,
@@ -90,6 +95,8 @@ impl From<EncodedTable> for Table {
             seat,
             has_volumes,
             quota,
+            shared_quotas,
+            replica_choice,
             history,
             restore,
             predecessor,
@@ -119,6 +126,8 @@ impl From<EncodedTable> for Table {
             seat,
             has_volumes,
             quota,
+            shared_quotas: shared_quotas.map(Arc::new),
+            replica_choice,
             restore: restore.map(Arc::new),
             predecessor,
             dropped,
@@ -145,13 +154,17 @@ impl Serialize for Table {
             seat,
             has_volumes,
             quota,
+            shared_quotas,
+            replica_choice,
             restore,
             predecessor,
             dropped,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
         let has_datacenters = !datacenters.is_empty();
+        let has_choice = *replica_choice != ReplicaChoice::Unknown;
         let has_later_parts = schema.is_some()
+            || has_choice
             || *is_rescaled
             || tracking.is_some()
             || owner.is_some()
@@ -182,6 +195,8 @@ impl Serialize for Table {
             seat.is_some(),
             *has_volumes,
             quota.is_set(),
+            shared_quotas.is_some(),
+            has_choice,
             self.history().is_some(),
             restore.is_some(),
             predecessor.is_some(),
@@ -234,6 +249,12 @@ impl Serialize for Table {
         }
         if quota.is_set() {
             fields.serialize_entry("quota", quota)?;
+        }
+        if let Some(shared) = shared_quotas {
+            fields.serialize_entry("shared_quotas", &**shared)?;
+        }
+        if has_choice {
+            fields.serialize_entry("replica_choice", replica_choice)?;
         }
         if let Some(history) = self.history() {
             fields.serialize_entry("history", history)?;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::datacenters::{Removal, removals, removals_text};
 use super::disks::Disks;
+use super::growth::Lack;
 use super::rescaling::ReplicaChange;
 use crate::command;
 use crate::json::nodes_json;
@@ -47,6 +48,8 @@ pub struct Changes {
     removals: Vec<Removal>,
     /// The changes of tables' N. Their steps are not among the moves.
     replicas: Vec<ReplicaChange>,
+    /// The tables with fewer replicas than they should have.
+    pub(crate) lacks: Vec<Lack>,
     /// What each learner has copied, if it has answered.
     copying: BTreeMap<NodeId, CopyingStatus>,
     /// The sizes of the virtual nodes that move. Empty unless [`KnownChanges`] has added them.
@@ -82,6 +85,7 @@ impl Changes {
             moves: record.running_moves().filter(|it| it.only.is_none()).collect(),
             removals: removals(record),
             replicas: ReplicaChange::all_of(record),
+            lacks: Lack::all_of(record),
             copying: BTreeMap::new(),
             disks: Disks::default(),
         }

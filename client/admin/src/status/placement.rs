@@ -6,11 +6,12 @@ use serde_json::{Value, json};
 
 use super::ClusterView;
 use crate::command;
+use crate::members::growth::Lack;
 use crate::problem::Problem;
 use crate::text::count_of;
 
 impl ClusterView {
-    /// Returns the problems that last while all members are up, until an operator changes members or tables.
+    /// Returns the problems that last while all members are up, until members or tables change.
     pub(super) fn placement_problems(&self) -> Vec<Problem> {
         let quoit = command::client();
         let unmet = |unmet: UnmetLevel| {
@@ -23,6 +24,7 @@ impl ClusterView {
         };
         let mut problems: Vec<Problem> =
             self.record.unmet_levels().into_iter().map(unmet).collect();
+        problems.extend(self.changes.lacks.iter().map(Lack::problem));
         // A running plan spreads the replicas.
         if self.changes.learners().is_empty() {
             let uneven = self.record.rack_counts().into_iter().filter(|count| count.uneven > 0);

@@ -1,6 +1,6 @@
 //! Shows access rules, as tables or as JSON.
 
-use quoit_admin::{list_text, nodes_json};
+use quoit_admin::{limits_text, list_text, nodes_json, prefix_quota_json};
 use quoit_ring::WallTime;
 use quoit_ring::access::{Access, AccessToken, Grant, Hex, Revocation, Role};
 use serde_json::{Value, json};
@@ -18,18 +18,21 @@ pub(super) fn show(rules: &Rules, output: Output) -> Result<(), CommandError> {
     if !rules.behind.is_empty() {
         note(&format!("{} may still use older rules", list_text(&rules.behind)));
     }
-    let Access { default_role, clients, tokens, revoked, .. } = &rules.access;
+    let Access { default_role, clients, tokens, revoked, quotas, .. } = &rules.access;
     let default_role = default_role.map_or("as the configuration of each node says", Role::name);
     let clients = clients.iter().map(|(name, grants)| [name.clone(), roles_text(Some(grants))]);
     let tokens = tokens
         .iter()
         .map(|it| [it.id().to_string(), it.name.clone(), roles_text(it.grants.as_deref())]);
     let revoked = revoked.iter().map(|it| [Hex(&it.serial).to_string(), it.issuer.clone()]);
+    let quotas =
+        quotas.iter().map(|(prefix, it)| [prefix.clone(), limits_text(*it).unwrap_or_default()]);
     output.text(&format!(
-        "default role: {default_role}\n{}{}{}",
+        "default role: {default_role}\n{}{}{}{}",
         section(["CLIENT", "ROLES"], clients),
         section(["TOKEN", "CLIENT", "OWN ROLES"], tokens),
         section(["REVOKED SERIAL", "ISSUER"], revoked),
+        section(["TABLES", "QUOTA"], quotas),
     ))
 }
 
@@ -76,7 +79,7 @@ pub(super) fn roles_text(grants: Option<&[Grant]>) -> String {
 }
 
 pub(super) fn json(rules: &Rules) -> Value {
-    let Access { default_role, clients, tokens, revoked, .. } = &rules.access;
+    let Access { default_role, clients, tokens, revoked, quotas, .. } = &rules.access;
     let clients =
         clients.iter().map(|(name, grants)| json!({ "name": name, "roles": roles_json(grants) }));
     json!({
@@ -85,6 +88,7 @@ pub(super) fn json(rules: &Rules) -> Value {
         "clients": Value::from_iter(clients),
         "tokens": Value::from_iter(tokens.iter().map(token_json)),
         "revoked": Value::from_iter(revoked.iter().map(revocation_json)),
+        "quotas": Value::from_iter(quotas.iter().map(|(prefix, it)| prefix_quota_json(prefix, *it))),
         "in_force_on": nodes_json(&rules.enforcing),
         "behind": nodes_json(&rules.behind),
     })

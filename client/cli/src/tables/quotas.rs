@@ -1,11 +1,12 @@
-//! `--max-rate` and `--max-bytes`, for tables and buckets.
+//! `--max-rate` and `--max-bytes`, for tables, buckets and prefixes.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 use clap::Args;
-use quoit_admin::{bytes_text, quota_text};
+use quoit_admin::{bytes_text, limits_text, quota_text};
 use quoit_client::{Client, ClusterRecord, QuotaChange, TableSizes};
-use quoit_ring::Table;
+use quoit_ring::{Quota, Table};
 
 use crate::failure::CommandError;
 use crate::size::parse_size;
@@ -43,10 +44,14 @@ impl QuotaArguments {
         self.max_rate.is_some() || self.max_bytes.is_some()
     }
 
+    pub(crate) fn changes(&self) -> Vec<QuotaChange> {
+        self.max_rate.into_iter().chain(self.max_bytes).collect()
+    }
+
     /// Gives a table the limits that the flags name, and returns it.
     pub(crate) async fn apply(&self, client: &Client, name: &str) -> Result<Table, CommandError> {
         let table = super::find(client, name).await?;
-        let record = table.change_quota(self.max_rate.into_iter().chain(self.max_bytes)).await?;
+        let record = table.change_quota(self.changes()).await?;
         Ok(record.table(table.name()).unwrap_or(table.definition()).clone())
     }
 
@@ -70,19 +75,28 @@ pub(crate) fn suffix(table: &Table) -> String {
     quota_text(table).map(|text| format!("; {text}")).unwrap_or_default()
 }
 
-/// A line for each of these tables that has limits.
+/// A line for each of these tables that has limits, and for each of their prefixes that has.
 pub(crate) fn render<'a>(
     tables: impl Iterator<Item = &'a Table>,
     record: &ClusterRecord,
     sizes: &TableSizes,
 ) -> String {
-    let line = |table: &Table| {
-        let used = table.quota.bytes_max.and(sizes.stored_bytes(record, table));
+    let line = |name: &str, quota: Quota, used: Option<u64>| {
+        let used = quota.bytes_max.and(used);
         let used = used
             .map(|bytes| format!(", of which {} are used", bytes_text(bytes)))
             .unwrap_or_default();
-        let full = if table.quota.is_full { "; FULL" } else { "" };
-        Some(format!("{}: {}{used}{full}\n", table.name, quota_text(table)?))
+        let full = if quota.is_full { "; FULL" } else { "" };
+        Some(format!("{name}: {}{used}{full}\n", limits_text(quota)?))
     };
-    tables.filter_map(line).collect()
+    let (mut text, mut prefixes) = (String::new(), BTreeMap::new());
+    for table in tables {
+        text.extend(line(&table.name, table.own_quota(), sizes.stored_bytes(record, table)));
+        prefixes.extend(table.prefix_quotas().iter().cloned());
+    }
+    for (prefix, quota) in prefixes {
+        let used = sizes.bytes_for_quota(record, &prefix);
+        text.extend(line(&format!("{prefix} together"), quota, used));
+    }
+    text
 }

@@ -158,6 +158,7 @@ fn all_requests_have_the_listed_facts() {
             crate::kept::AskKeptTables { since: Default::default() }.into(),
             "9 Connect Hedged - Status -",
         ),
+        (crate::rights::AskTable { name: name() }.into(), "9 Connect Hedged - Status -"),
         (AskTime {}.into(), "7 Connect Never - - -"),
         (AskOrigins {}.into(), "7 Observe Never - Status -"),
         (

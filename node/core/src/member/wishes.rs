@@ -36,7 +36,7 @@ pub(crate) fn changes(shards: &[Wishes], own: NodeId, epoch: Epoch) -> Vec<Chang
             }
             Change::Ready(..) => index == 0 && are_all(&|it| it.changes.1.contains(change)),
             // The shards may see different peers as up, and would undo each other's choice.
-            Change::Depart(_) | Change::Voters(_) => index == 0,
+            Change::Depart(_) | Change::Voters(_) | Change::Grow => index == 0,
             _ => true,
         };
         changes.extend(shard.changes.1.iter().filter(is_proposed).cloned());

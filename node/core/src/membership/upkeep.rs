@@ -1,4 +1,5 @@
-//! What any member does for the record: ends the moves of lost learners and drivers, chooses voters, and lets members depart.
+//! What any member does for the record: ends the moves of lost learners and drivers, chooses voters, lets members depart, and lets
+//! tables grow.
 //!
 //! Usually one member proposes each of these changes. If two do, because they see different peers as up, the second
 //! change is not valid any more.
@@ -82,6 +83,7 @@ impl Upkeep {
         changes.extend(self.abandon_lost(view, now));
         changes.extend(view.voters());
         changes.extend(view.departures(is_clear));
+        changes.extend(view.growth());
         changes
     }
 
@@ -203,6 +205,14 @@ impl<F: Fn(NodeId) -> bool> View<'_, F> {
         let can_vote = |voter: &&NodeId| (self.is_up)(**voter) && !self.layout.is_dead(**voter);
         let majority = voters.len() / 2 + 1;
         voters.iter().filter(can_vote).count().checked_sub(majority)
+    }
+
+    /// Lets the tables grow whose N nobody chose. A change of N needs all members, and would keep an operator from removing one that
+    /// is lost.
+    fn growth(&self) -> Option<Change> {
+        let are_all_up = || self.record.members.iter().all(|member| (self.is_up)(member.id));
+        let is_due = self.is_proposer() && !self.record.tables_to_grow().is_empty();
+        (is_due && are_all_up()).then_some(Change::Grow)
     }
 
     /// Takes members out of the record that own nothing any more: this node itself if it is to leave and `is_clear`,

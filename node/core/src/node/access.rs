@@ -2,8 +2,8 @@
 //! from [`Effect::FollowRecord`] on, and that effect precedes every answer which names the record's version.
 
 use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
-use quoit_ring::ClusterRecord;
 use quoit_ring::access::{Access, TENANTS_SINCE};
+use quoit_ring::{ClusterRecord, PREFIX_QUOTAS_SINCE};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
@@ -47,7 +47,9 @@ impl NodeCore {
             }
             AccessAction::Change(change) => change,
         };
-        let refusal = if change.is_for_tenants() {
+        let refusal = if change.has_quotas() {
+            self.feature_refusal(PREFIX_QUOTAS_SINCE, "quotas for prefixes", "quota for a prefix")
+        } else if change.is_for_tenants() {
             self.feature_refusal(
                 TENANTS_SINCE,
                 "roles for prefixes, the role monitor, or tokens that expire",

@@ -57,7 +57,7 @@ impl NodeCore {
                 let message = admission::welcome(&hello, &turn);
                 effects.push(Effect::ToClient { connection, request, message });
             }
-            ClientRequest::AskRecord(_) => {
+            ClientRequest::AskRecord(_) | ClientRequest::AskTable(_) => {
                 self.ask_all_shards(client, Question::Record, now, effects)
             }
             ClientRequest::AskNewerRecord(asked) => {

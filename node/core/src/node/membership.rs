@@ -6,6 +6,7 @@ use quoit_protocol::members::{
     AcceptedRecord, ChangeMembers, CopyingStatus, Members, MembersChange,
 };
 use quoit_protocol::{Failure, FailureCode};
+use quoit_ring::growth::GROWTH_SINCE;
 use quoit_ring::layout::{Change, Staged};
 use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
 
@@ -131,6 +132,11 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let refusal = match &message.change {
+            MembersChange::StageReplicas(table, replicas)
+                if self.record().is_some_and(|it| it.confirms_replicas(*table, replicas)) =>
+            {
+                self.feature_refusal(GROWTH_SINCE, "the choice of an N", "choice of an N")
+            }
             MembersChange::StageReplicas(..) => {
                 self.extension_refusal("changes of N", "change of N")
             }

@@ -70,7 +70,8 @@ impl NodeCore {
         });
         let mut tables: Vec<_> = tables.map(|table| (table.id, table.placement())).collect();
         tables.sort_unstable();
-        let full = record.tables.iter().filter(|it| it.quota.is_full).map(|it| it.id).collect();
+        let full = record.tables.iter().filter(|it| record.limits_of(it).is_full);
+        let full = full.map(|it| it.id).collect();
         Some(Expired { until, tables, full })
     }
 

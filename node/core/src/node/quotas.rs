@@ -8,6 +8,7 @@ use quoit_protocol::quota::{Exceeded, account_of};
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::transaction::Work;
 use quoit_protocol::{ClientRequest, Failure, FailureCode};
+use quoit_ring::{ClusterRecord, Table};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
@@ -50,22 +51,32 @@ impl NodeCore {
                 && stores(message, step)
                 && !is_bookkeeping
             {
-                true => Some((Exceeded::Bytes, FULL_PAUSE_MS)),
+                true => Some((Exceeded::Bytes, FULL_PAUSE_MS, full_prefix(owner, record))),
                 false => throttles
                     .pause_ms(*table, now.instant)
-                    .map(|pause_ms| (Exceeded::Rate, pause_ms)),
+                    .map(|(pause_ms, prefix)| (Exceeded::Rate, pause_ms, prefix)),
             };
-            if let Some((exceeded, retry_after_ms)) = refusal {
+            if let Some((exceeded, retry_after_ms, prefix)) = refusal {
+                let reason = match prefix.and_then(|it| record.access().quotas.get_key_value(it)) {
+                    Some((prefix, quota)) => exceeded.message_for_prefix(owner, prefix, *quota),
+                    None => exceeded.message(owner),
+                };
                 self.observer.load.note_refusal(owner.id, exceeded);
                 return Some(Failure {
                     retry_after_ms,
-                    ..not_done(FailureCode::Overloaded, exceeded.message(owner))
+                    ..not_done(FailureCode::Overloaded, reason)
                 });
             }
         }
         throttles.on_admitted(from, steps, now.instant);
         None
     }
+}
+
+/// The prefix for which a table takes no more data; `None` if the table itself is full.
+fn full_prefix<'a>(table: &'a Table, record: &'a ClusterRecord) -> Option<&'a str> {
+    let full = record.prefix_quotas_of(table).find(|(_, quota)| quota.is_full);
+    full.filter(|_| !table.quota.is_full).map(|(prefix, _)| prefix.as_str())
 }
 
 /// Whether a step of a request may store or delete a value.

@@ -3,6 +3,7 @@
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ChangeTables, Failure, FailureCode, RecordAnswer, TableChange};
 use quoit_ring::access::TENANTS_SINCE;
+use quoit_ring::growth::GROWTH_SINCE;
 use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
 use quoit_ring::{ConflictPolicy, Epoch, RENAMING_SINCE, WallTime};
 
@@ -19,12 +20,19 @@ impl NodeCore {
         &mut self,
         from: ClientRequestId,
         rights: &Rights,
-        change: ChangeTables,
+        mut change: ChangeTables,
         now: Now,
         effects: &mut Effects,
     ) {
         if let Some(failure) = self.version_refusal(&change.change) {
             return self.refuse_client(from, failure, now, effects);
+        }
+        // The table must not wait for an upgrade. The record then cannot say who has chosen N.
+        if let Some(record) = self.record()
+            && self.feature_refusal(GROWTH_SINCE, "tables that grow", "table that grows").is_some()
+        {
+            let present = record.table(change.change.table()).map(|table| table.replicas_max());
+            change.change.fill_in_replicas(present.unwrap_or(record.default_replicas()));
         }
         let deadline = self.deadline_of_change(change.deadline_ms, now);
         let time = match self.time_of_change(&change.change, rights, now, effects) {
@@ -63,7 +71,7 @@ impl NodeCore {
                 self.record().filter(|it| *source < it.table_id_next).ok_or_else(unknown)?;
             // The driver has checked only the right to create the new table.
             if let Some(reason) =
-                record.table_by_id(*source).and_then(|it| rights.refuse(Need::Read(it.role_name())))
+                record.table_by_id(*source).and_then(|it| rights.refuse_by_id(it, Need::Read))
             {
                 return Err(not_done(FailureCode::Forbidden, reason));
             }

@@ -1,4 +1,4 @@
-//! This shard's share of the rate of each table with a quota (`internals/quotas.md`).
+//! This shard's share of the rate of each table and prefix with a quota (`internals/quotas.md`).
 //!
 //! Each table has a token bucket that may go into debt: a request is admitted whatever it costs, and later ones wait until that is
 //! paid. So no request is too large for a rate, and the size of an answer can be charged when it is known.
@@ -30,6 +30,10 @@ pub(crate) struct Throttles {
     followed: (Epoch, Instant),
     has_quotas: bool,
     buckets: BTreeMap<TableId, Bucket>,
+    /// The buckets of the prefixes with a limited rate.
+    shared: BTreeMap<String, Bucket>,
+    /// The prefixes whose buckets pay for an account too.
+    prefixes: BTreeMap<TableId, Vec<String>>,
     /// When this shard first saw each full table so.
     full_since: BTreeMap<TableId, Instant>,
     /// What each step of an unanswered request was charged for.
@@ -59,36 +63,53 @@ impl Throttles {
     pub(crate) fn follow(&mut self, cluster: &Cluster, now: Instant) -> bool {
         let Some(record) = cluster.consensus.current() else { return false };
         let (epoch, at) = self.followed;
-        if epoch == record.epoch && (self.buckets.is_empty() || now.ms_since(at) < SHARES_EVERY_MS)
-        {
+        let has_rates = !self.buckets.is_empty() || !self.shared.is_empty();
+        if epoch == record.epoch && (!has_rates || now.ms_since(at) < SHARES_EVERY_MS) {
             return self.has_quotas;
         }
-        let (before, mut shares) = (std::mem::take(&mut self.buckets), BTreeMap::new());
-        for table in &record.tables {
-            let Some(rate) = table.quota.rate_max else { continue };
-            let share = shares
-                .entry(table.placement())
-                .or_insert_with_key(|it| share_of(*it, record, cluster));
-            let mut open = |account, rate: u64| {
-                let owed = before.get(&account).map_or(0.0, |it| it.owed_at(now));
-                self.buckets.insert(
-                    account,
-                    Bucket { units_per_second: rate as f64 * *share, owed, at: now },
-                );
-            };
-            if table.kind() == TableKind::Volumes {
-                open(Companion::Pieces.of(table.id), rate.get());
-                open(table.id, rate.get().max(CUTS_RATE_MIN));
-            } else {
-                open(table.id, rate.get());
-            }
-        }
-        let full = record.tables.iter().filter(|table| table.quota.is_full);
+        self.renew_buckets(record, cluster, now);
+        let full = record.tables.iter().filter(|table| record.limits_of(table).is_full);
         self.full_since =
             full.map(|it| (it.id, *self.full_since.get(&it.id).unwrap_or(&now))).collect();
         self.followed = (record.epoch, now);
-        self.has_quotas = record.tables.iter().any(|table| table.quota.is_set());
+        self.has_quotas = record.tables.iter().any(|table| record.limits_of(table).is_set());
         self.has_quotas
+    }
+
+    /// Gives each bucket its present share. The debts stay.
+    fn renew_buckets(&mut self, record: &ClusterRecord, cluster: &Cluster, now: Instant) {
+        let before = std::mem::take(&mut self.buckets);
+        let shared_before = std::mem::take(&mut self.shared);
+        let mut shares = BTreeMap::new();
+        self.prefixes.clear();
+        for table in &record.tables {
+            let Some(least_rate) = record.limits_of(table).rate_max else { continue };
+            let share = *shares
+                .entry(table.placement())
+                .or_insert_with_key(|it| share_of(*it, record, cluster));
+            let renewed = |before: Option<&Bucket>, rate: u64| Bucket {
+                units_per_second: rate as f64 * share,
+                owed: before.map_or(0.0, |it| it.owed_at(now)),
+                at: now,
+            };
+            let mut account = table.id;
+            if table.kind() == TableKind::Volumes {
+                let cuts = renewed(before.get(&table.id), least_rate.get().max(CUTS_RATE_MIN));
+                self.buckets.insert(table.id, cuts);
+                account = Companion::Pieces.of(table.id);
+            }
+            if let Some(rate) = table.quota.rate_max {
+                self.buckets.insert(account, renewed(before.get(&account), rate.get()));
+            }
+            for (prefix, quota) in record.prefix_quotas_of(table) {
+                let Some(rate) = quota.rate_max else { continue };
+                self.prefixes.entry(account).or_default().push(prefix.clone());
+                // All shards take the share of the first table, so that their shares add up to the rate.
+                self.shared
+                    .entry(prefix.clone())
+                    .or_insert_with(|| renewed(shared_before.get(prefix), rate.get()));
+            }
+        }
     }
 
     /// Whether a table takes no more data.
@@ -98,11 +119,14 @@ impl Throttles {
         })
     }
 
-    /// How long a table must pause before its next request, in milliseconds; `None` if it need not.
-    pub(crate) fn pause_ms(&self, table: TableId, now: Instant) -> Option<u32> {
-        let bucket = self.buckets.get(&table)?;
-        let excess_s = bucket.owed_at(now) / bucket.units_per_second - BURST_S;
-        (excess_s > 0.0).then(|| (excess_s * 1_000.0).ceil() as u32)
+    /// How long a table must pause before its next request, in milliseconds; `None` if it need not. The prefix is set if its quota
+    /// asks for the pause.
+    pub(crate) fn pause_ms(&self, table: TableId, now: Instant) -> Option<(u32, Option<&str>)> {
+        let own = self.buckets.get(&table).and_then(|it| Some((it.pause_ms(now)?, None)));
+        let prefixes = self.prefixes.get(&table).into_iter().flatten();
+        let shared = prefixes
+            .filter_map(|it| Some((self.shared.get(it)?.pause_ms(now)?, Some(it.as_str()))));
+        shared.chain(own).max()
     }
 
     /// Charges an admitted request.
@@ -115,7 +139,8 @@ impl Throttles {
         for step in &steps {
             self.charge(step.account, (1 + step.bytes / UNIT_BYTES) * step.copies, now);
         }
-        if steps.iter().any(|step| self.buckets.contains_key(&step.account)) {
+        let has_rate = |it| self.buckets.contains_key(it) || self.prefixes.contains_key(it);
+        if steps.iter().any(|step| has_rate(&step.account)) {
             self.unanswered.insert(request, steps);
         }
     }
@@ -136,12 +161,26 @@ impl Throttles {
 
     fn charge(&mut self, table: TableId, units: usize, now: Instant) {
         if let Some(bucket) = self.buckets.get_mut(&table) {
-            (bucket.owed, bucket.at) = (bucket.owed_at(now) + units as f64, now);
+            bucket.charge(units, now);
+        }
+        for prefix in self.prefixes.get(&table).into_iter().flatten() {
+            if let Some(bucket) = self.shared.get_mut(prefix) {
+                bucket.charge(units, now);
+            }
         }
     }
 }
 
 impl Bucket {
+    fn charge(&mut self, units: usize, now: Instant) {
+        (self.owed, self.at) = (self.owed_at(now) + units as f64, now);
+    }
+
+    fn pause_ms(&self, now: Instant) -> Option<u32> {
+        let excess_s = self.owed_at(now) / self.units_per_second - BURST_S;
+        (excess_s > 0.0).then(|| (excess_s * 1_000.0).ceil() as u32)
+    }
+
     fn owed_at(&self, now: Instant) -> f64 {
         (self.owed - now.0.saturating_sub(self.at.0) as f64 / 1e6 * self.units_per_second).max(0.0)
     }

@@ -44,7 +44,11 @@ impl EventLoop {
     /// Enforces the rules of the node's files, if a reload has read them again.
     pub(super) fn enforce_files(&mut self) {
         if self.file_rules.has_changed().unwrap_or(false) {
-            self.callers.set_rules(self.file_rules.borrow_and_update().roles.clone());
+            let roles = self.file_rules.borrow_and_update().roles.clone();
+            let changed = self.callers.set_rules(roles);
+            if let Some(record) = self.core.record().filter(|_| self.shard.is_first()) {
+                self.announce(record.clone(), changed);
+            }
             self.files_report = None;
         }
     }

@@ -7,12 +7,10 @@ use quoit_core::{ConnectionId, Now, Spent};
 use quoit_protocol::members::{ANNOUNCED_RECORD, SHARDS_SINCE};
 use quoit_protocol::status::JobStatus;
 use quoit_protocol::{ClientResponse, RecordAnswer};
-use quoit_ring::tracking::IndexDefinition;
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
 
 use super::EventLoop;
-use crate::callers::withhold_composite_indexes;
 use crate::directories::DiskQuestion;
 use crate::log_target;
 use crate::shards::{Ending, Post};
@@ -86,20 +84,21 @@ impl EventLoop {
             let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
             if (record.layout.is_some() || !is_first) && self.shard.is_first() {
-                self.announce(record);
+                self.announce(record, self.callers.informed().collect());
             }
         }
     }
 
-    fn announce(&self, record: ClusterRecord) {
+    /// Sends a record to these clients, although they have not asked for it.
+    pub(super) fn announce(&self, record: ClusterRecord, clients: Vec<ConnectionId>) {
         let answer = RecordAnswer { record: Some(record.into()), time: HybridTime::ZERO };
         let mut message = ClientResponse::from(Box::new(answer));
         self.relocation.adapt(&mut message);
-        let (newer, older): (Vec<_>, Vec<_>) = (self.callers.informed())
-            .partition(|it| self.callers.knows(*it, IndexDefinition::COMPOSITE_SINCE));
-        self.transport.announce(newer.into_iter(), ANNOUNCED_RECORD, &message);
-        withhold_composite_indexes(&mut message);
-        self.transport.announce(older.into_iter(), ANNOUNCED_RECORD, &message);
+        for group in self.callers.with_equal_records(clients) {
+            let mut adapted = message.clone();
+            self.callers.adapt(group[0], &mut adapted);
+            self.transport.announce(group.into_iter(), ANNOUNCED_RECORD, &adapted);
+        }
     }
 
     /// Completes an answer and sends it, or passes it to the shard that has the client's connection.

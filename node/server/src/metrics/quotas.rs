@@ -35,9 +35,13 @@ impl QuotaSeries {
     pub(super) fn show(&self, status: &NodeStatus, record: &ClusterRecord) {
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::take(&mut *shown);
-        for table in record.tables.iter().filter(|table| table.quota.is_set()) {
+        for table in record.tables.iter().filter(|table| record.limits_of(table).is_set()) {
             shown.insert(table.id);
-            set_gauge(&self.full, label("table_id", table.id.0), table.quota.is_full.into());
+            set_gauge(
+                &self.full,
+                label("table_id", table.id.0),
+                record.limits_of(table).is_full.into(),
+            );
             for (limit, labels) in limits(table.id) {
                 raise_counter(
                     &self.refusals,

@@ -1,5 +1,8 @@
 //! Several applications on one node: their shares, their quotas, and the end of their rights.
 
+mod prefixes;
+mod privacy;
+
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -93,7 +93,7 @@ pub(super) fn bad_input_has_its_exit_code_and_its_reason(files: &Files<'_>, cler
     let file = files.of(&[first(), put("users", "a", "1")]);
     let mut as_clerk = up.quoit();
     as_clerk.arg("--client").arg(clerk).args(["transact", &file]);
-    fails(&mut as_clerk, 5, "may not write to table users");
+    fails(&mut as_clerk, 5, "may not read table users");
     up.fails(&["get", "accounts", "spared"], 1, "");
 }
 

@@ -6,7 +6,7 @@ use quoit_client::KeyCondition::{Absent, Present};
 use quoit_client::blocking::{Client, Table};
 use quoit_client::items::{ExpressionParameters, Item};
 use quoit_client::transaction::{Action, Obstacle, Reason, TransactionError, UnfitTransaction};
-use quoit_client::{Change, Edit, Kind, Profile, Value, WriteError};
+use quoit_client::{Change, Edit, Kind, Profile, Value};
 
 use super::lost_id;
 
@@ -93,9 +93,10 @@ pub(super) fn bad_input_is_refused_before_anything_is_written(client: &Client, c
     );
     let outcome = first().edit(&users, "a", &Edit::delete()).run();
     assert!(outcome.unwrap_err().to_string().contains("action 2: the table users has no schema"));
-    let own = clerk.transaction().put(&table(clerk, "accounts"), "untouched", "1");
-    let outcome = own.check(&table(clerk, "users"), "a", Absent).run();
-    let Err(TransactionError::Write(WriteError::Forbidden { message })) = outcome else {
+    let outcome = clerk.table("users").map(drop);
+    let Err(quoit_client::TableError::Record(quoit_client::ReadError::Forbidden { message })) =
+        outcome
+    else {
         panic!("{outcome:?}")
     };
     assert!(message.contains("clerk may not read table users"), "{message}");

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Rescaling, Stage, Step};
+use crate::growth::{GROWTH_SINCE, ReplicaChoice};
 use crate::layout::draft::Draft;
 use crate::layout::widths::{narrow, widen_beside};
 use crate::layout::{PlannedMove, Rejected};
@@ -42,7 +43,66 @@ impl ClusterRecord {
     }
 }
 
+impl Rescaling {
+    fn new(table: TableId, from: Replicas, to: Replicas, stage: Stage) -> Self {
+        Self {
+            table,
+            from,
+            to,
+            stage,
+            is_cancelled: false,
+            since: Epoch(0),
+            pending: Vec::new(),
+            announced: None,
+            steps: Vec::new(),
+            taken: Vec::new(),
+            joint: Vec::new(),
+        }
+    }
+}
+
 impl Draft {
+    /// Queues a change of N for each table that grows. What an operator has staged stays staged.
+    pub(in crate::layout) fn grow(&mut self) -> Result<(), Rejected> {
+        let record = self.whole();
+        let wanted = Replicas::from(record.default_replicas());
+        let growth = |table| {
+            let (from, to) = self.checked_replicas_in(&record, table, &wanted).ok()?;
+            Some(Rescaling::new(table, from, to, Stage::Queued))
+        };
+        let growing = Vec::from_iter(record.tables_to_grow().into_iter().filter_map(growth));
+        if growing.is_empty() {
+            return Err(Rejected::NothingToDo);
+        }
+        // Only the first change runs, so none may wait behind a staged one.
+        let applied = self.layout.applied_rescalings().count();
+        self.layout.rescalings.splice(applied..applied, growing);
+        Ok(())
+    }
+
+    /// Notes that an operator wants a table to keep its N, and discards a change of it that has had no effect yet.
+    pub(in crate::layout) fn confirm_replicas(&mut self, table: TableId) -> Result<(), Rejected> {
+        self.layout.rescalings.retain(|it| it.table != table || it.stage >= Stage::Separating);
+        let is_running = self.layout.rescalings.iter().any(|it| it.table == table);
+        let found = self.record.tables.iter_mut().find(|it| it.id == table);
+        let found = found.ok_or(Rejected::NoTable)?;
+        if is_running {
+            return Err(Rejected::Rescaled(found.name.clone()));
+        }
+        found.replica_choice = ReplicaChoice::User;
+        self.record.require_version(GROWTH_SINCE);
+        Ok(())
+    }
+
+    /// Changes who has chosen the N of a table, if nobody had so far.
+    fn end_growth(&mut self, table: TableId, choice: ReplicaChoice) {
+        let is_unchosen = |it: &Table| {
+            matches!(it.replica_choice, ReplicaChoice::Nobody | ReplicaChoice::Cancelled)
+        };
+        let found = self.record.tables.iter_mut().filter(|it| it.id == table && is_unchosen(it));
+        found.for_each(|it| it.replica_choice = choice);
+    }
+
     /// Stages other numbers of replicas for a table. With its present numbers, an earlier staged change is discarded.
     pub(in crate::layout) fn stage_replicas(
         &mut self,
@@ -53,19 +113,7 @@ impl Draft {
         let earlier = self.layout.rescalings.clone();
         self.layout.rescalings.retain(|it| it.table != table);
         if !steps_between(&self.whole(), &from, &to).is_empty() {
-            self.layout.rescalings.push(Rescaling {
-                table,
-                from,
-                to,
-                stage: Stage::Staged,
-                is_cancelled: false,
-                since: Epoch(0),
-                pending: Vec::new(),
-                announced: None,
-                steps: Vec::new(),
-                taken: Vec::new(),
-                joint: Vec::new(),
-            });
+            self.layout.rescalings.push(Rescaling::new(table, from, to, Stage::Staged));
             self.record.extension.get_or_insert_default();
         }
         if self.layout.rescalings == earlier { Err(Rejected::NothingToDo) } else { Ok(()) }
@@ -86,6 +134,7 @@ impl Draft {
         // Members or levels may have changed since the staging.
         for (table, replicas) in staged {
             self.checked_replicas(*table, replicas)?;
+            self.end_growth(*table, ReplicaChoice::User);
         }
         let staged = self.layout.rescalings.iter_mut().filter(|it| it.stage == Stage::Staged);
         staged.for_each(|it| it.stage = Stage::Queued);
@@ -98,7 +147,16 @@ impl Draft {
         table: TableId,
         wanted: &Replicas,
     ) -> Result<(Replicas, Replicas), Rejected> {
-        let record = self.whole();
+        self.checked_replicas_in(&self.whole(), table, wanted)
+    }
+
+    /// As [`Self::checked_replicas`]. `record` is [`Draft::whole`].
+    fn checked_replicas_in(
+        &self,
+        record: &ClusterRecord,
+        table: TableId,
+        wanted: &Replicas,
+    ) -> Result<(Replicas, Replicas), Rejected> {
         // A hidden table follows its owner.
         let table =
             record.table_by_id(table).filter(|it| !it.is_hidden()).ok_or(Rejected::NoTable)?;
@@ -128,18 +186,22 @@ impl Draft {
             )));
         }
         let from = Replicas::of(table);
-        let widest = total(&record, &from.combined(&to, u8::max));
-        if widest > REPLICAS_MAX || u8::try_from(steps_between(&record, &from, &to).len()).is_err()
-        {
+        let widest = total(record, &from.combined(&to, u8::max));
+        if widest > REPLICAS_MAX || u8::try_from(steps_between(record, &from, &to).len()).is_err() {
             return Err(Rejected::TooManyReplicas(widest));
         }
-        check_levels(&record, table, &to)?;
+        check_levels(record, table, &to)?;
         Ok((from, to))
     }
 
     /// Discards the changes of N that have had no effect yet, and turns the running one back if it has steps left. Returns
     /// whether there was any such change.
     pub(in crate::layout) fn cancel_rescalings(&mut self) -> Result<bool, Rejected> {
+        // Otherwise the growth of these tables would begin again at once.
+        let undone = self.layout.applied_rescalings().filter(|it| it.stage <= Stage::Stepping);
+        for table in Vec::from_iter(undone.map(|it| it.table)) {
+            self.end_growth(table, ReplicaChoice::Cancelled);
+        }
         let before = self.layout.rescalings.len();
         self.layout.rescalings.retain(|it| it.stage >= Stage::Separating);
         let turns = |it: &Rescaling| it.stage <= Stage::Stepping && !it.is_cancelled;

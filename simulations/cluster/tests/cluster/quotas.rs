@@ -4,9 +4,11 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use quoit_core::{ConnectionId, Event};
+use quoit_protocol::access::{AccessAction, AskAccess};
 use quoit_protocol::quota::Exceeded;
 use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_protocol::{ChangeTables, ClientRequest, ClientResponse, FailureCode, TableChange};
+use quoit_ring::access::AccessChange;
 use quoit_ring::{Companion, ConflictPolicy, Epoch, Level, QuotaChange, TableId};
 
 use crate::world::{WEST_AND_EAST, World, delete, node, options, put};
@@ -148,6 +150,55 @@ fn the_administrator_of_a_table_can_neither_raise_its_quota_nor_be_exempt() {
     }
     let request = world.send(node(1), write);
     world.written(request).expect("the workers of nodes are exempt");
+}
+
+/// Changes the quota of the tables `games-*`. Returns the message of a refusal.
+fn limit_prefix(world: &mut World, changes: &[QuotaChange]) -> Result<(), String> {
+    let change = AccessChange::Quota { prefix: "games-*".to_owned(), changes: changes.to_vec() };
+    let action = AccessAction::Change(Box::new(change));
+    let answer = world.ask(node(1), AskAccess { action, deadline_ms: 5_000 });
+    world.run_ms(1_000);
+    if let ClientResponse::Failure(failure) = answer { Err(failure.message) } else { Ok(()) }
+}
+
+#[test]
+#[ignore = "slow: .ci/run scenarios"]
+fn the_tables_of_a_prefix_share_its_rate() {
+    let mut world = World::new(1, 3);
+    world.form();
+    limit_prefix(&mut world, &[RATE]).expect("all members are upgraded");
+    let [a, b, other] = ["games-a", "games-b", "games"]
+        .map(|name| world.table(name, options(ConflictPolicy::Latest)));
+    assert_near(rates(&mut world, [a, other], 3, "absent"), [60, 300]);
+    let together: usize = rates(&mut world, [a, b], 3, "absent").iter().sum();
+    assert!(together.abs_diff(60) <= 3, "{together}");
+}
+
+#[test]
+fn a_full_prefix_closes_its_new_tables_too_until_all_are_dropped() {
+    let mut world = World::new(1, 3);
+    world.form();
+    let create = |world: &mut World, name| world.table(name, options(ConflictPolicy::Latest));
+    let first = create(&mut world, "games-a");
+    world.set_peer_version(node(3), 8);
+    world.run_ms(1_000);
+    assert!(limit_prefix(&mut world, &FULL).unwrap_err().contains("n3 runs an older version"));
+    world.set_peer_version(node(3), 9);
+    world.run_ms(1_000);
+    limit_prefix(&mut world, &FULL).expect("all members are upgraded");
+    for table in [first, create(&mut world, "games-b")] {
+        let refusal = world.put(node(2), table, put("k", "v")).expect_err("the prefix is full");
+        assert_eq!(refusal.exceeded(), Some(Exceeded::Bytes));
+        assert!(refusal.message.contains("the other tables games-*"), "{refusal:?}");
+        world.put(node(2), table, delete("k")).expect("deletions go on");
+    }
+    let other = create(&mut world, "books");
+    world.put(node(2), other, put("k", "v")).expect("it has no quota");
+    for name in ["games-a", "games-b"] {
+        world.change_tables(node(1), TableChange::Drop { name: name.to_owned() });
+    }
+    let last = create(&mut world, "games-c");
+    world.put(node(2), last, put("k", "v")).expect("the prefix is empty");
 }
 
 #[test]

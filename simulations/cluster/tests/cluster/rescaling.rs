@@ -1,5 +1,7 @@
 //! Changes of a table's N in a running cluster: no acknowledged write is lost, and nothing is left behind.
 
+mod growth;
+
 use quoit_core::CoreConfig;
 use quoit_protocol::members::MembersChange;
 use quoit_protocol::{ClientResponse, TableChange};

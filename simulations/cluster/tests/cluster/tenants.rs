@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use quoit_core::handshake::PEER_VERSION;
 use quoit_core::{ConnectionId, Event};
-use quoit_protocol::ClientResponse;
 use quoit_protocol::access::{AccessAction, AskAccess};
 use quoit_protocol::rights::{Grant, Rights, Role};
+use quoit_protocol::transaction::{Step, Transact, Work};
+use quoit_protocol::{ChangeTables, ClientRequest, ClientResponse, FailureCode, Key, TableChange};
 use quoit_ring::ConflictPolicy;
 use quoit_ring::access::AccessChange;
+use quoit_ring::tracking::TrackingChange;
 
 use crate::world::{World, named, node, options, put};
 
@@ -48,6 +50,36 @@ fn a_cluster_with_an_older_founder_waits_for_its_upgrade() {
     world.set_peer_version(node(3), 8);
     world.run_ms(1_000);
     assert_eq!((grant(&mut world, "shop-*"), world.record(node(1)).version()), (Ok(()), 8));
+}
+
+#[test]
+fn a_refusal_does_not_name_the_table_of_another_tenant_whose_id_was_sent() {
+    let mut world = World::new(1, 3);
+    world.form();
+    let own = world.table("games-scores", options(ConflictPolicy::Register));
+    let other = world.table("books-merger", options(ConflictPolicy::Register));
+    let grant = Grant { role: Role::Admin, tables: vec!["games-*".to_owned()] };
+    let rights = Arc::new(Rights::new("games", &[grant]));
+    let change = TableChange::CreateTracked {
+        name: "games-copy".to_owned(),
+        options: options(ConflictPolicy::Register),
+        datacenters: Vec::new(),
+        tracking: vec![TrackingChange::Restore { source: other, at: None, call: (1, 1) }],
+    };
+    let write = ClientRequest::from(world.write(node(1), other, put("k", "v")));
+    let key = Key { partition: "k".into(), sort: Default::default() };
+    let steps = [own, other].map(|table| Step { table, key: key.clone(), work: Work::get() });
+    let transaction = Transact::new(steps.into(), None, None).into();
+    for (request, message) in (900..).zip([write, transaction, ChangeTables::new(change).into()]) {
+        let rights = Arc::clone(&rights);
+        world.pass_event(
+            node(1),
+            Event::Client { connection: ConnectionId(1), request, message, rights },
+        );
+        let refusal = world.written(request).expect_err("it has no role there");
+        assert_eq!(refusal.code, FailureCode::Forbidden);
+        assert!(!refusal.message.contains("books"), "{refusal:?}");
+    }
 }
 
 #[test]

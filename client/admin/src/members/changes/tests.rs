@@ -29,6 +29,7 @@ fn changes() -> Changes {
         moves: vec![learner(0, 2, 4), learner(1, 3, 4), learner(2, 2, 5)],
         removals: Vec::new(),
         replicas: Vec::new(),
+        lacks: Vec::new(),
         copying: [(NodeId(4), copying)].into(),
         disks: Disks::default(),
     }

@@ -116,6 +116,7 @@ impl<O: Clone> RecordConsensus<O> {
         let lacks_rules = |newest: &ClusterRecord| {
             record.version() < newest.version()
                 && (record.extension.is_none()
+                    || newest.version() >= quoit_ring::PREFIX_QUOTAS_SINCE
                     || newest.access().is_for_tenants()
                     || newest.extension.as_ref().is_some_and(|it| !it.quotas.is_empty()))
         };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quoit_protocol::schema::SchemaRefusal;
 use quoit_ring::TableKind;
+use quoit_ring::growth::{GROWTH_SINCE, REPLICAS_DEFAULT, REPLICAS_UNCHOSEN, ReplicaChoice};
 use quoit_ring::layout::{widen, widen_for_code};
 use quoit_ring::{
     Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, TABLES_MAX, Table,
@@ -75,7 +76,8 @@ impl NewTable {
             ..table
         };
         check_table(&table, staying_count(&record), record.is_separate())?;
-        check_levels(&self.options, record.is_separate())?;
+        let replication = table.replicas_max();
+        check_levels(&TableOptions { replication, ..self.options.clone() }, record.is_separate())?;
         // Retired tables count, so that they cannot let the record grow without a bound while their replicas are away.
         if record.free_tables() == 0 {
             return Err(match self.schema {
@@ -87,6 +89,9 @@ impl NewTable {
         }
         let (id, placement) = (table.id, table.placement());
         record.table_id_next = TableId(table.with_hidden_tables().max().unwrap_or(id).0 + 1);
+        if table.replica_choice != ReplicaChoice::Unknown {
+            record.require_version(GROWTH_SINCE);
+        }
         record.tables.push(table);
         if self.is_ordered || self.has_volumes {
             // Older nodes would drop the mark from the records that they pass on.
@@ -103,6 +108,7 @@ impl NewTable {
         let mut record = widened.map_err(|rejected| ChangeResult::Invalid(rejected.to_string()))?;
         check_replicas(&record, record.tables.last().expect("just added"))?;
         self.tracking.apply(&mut record, id, true)?;
+        record.limit_like_source(id);
         Ok(record)
     }
 
@@ -159,6 +165,12 @@ fn new_table(
 ) -> Result<Table, ChangeResult> {
     let mut table = Table::new(record.table_id_next, name, options.clone());
     if datacenters.is_empty() {
+        if options.replication == REPLICAS_UNCHOSEN {
+            table.options.replication = record.default_replicas();
+            table.replica_choice = ReplicaChoice::Nobody;
+        } else if options.replication < REPLICAS_DEFAULT && record.version() >= GROWTH_SINCE {
+            table.replica_choice = ReplicaChoice::User;
+        }
         return Ok(table);
     }
     let checked = record.check_datacenters(datacenters);
@@ -170,6 +182,9 @@ fn new_table(
             .ok_or_else(|| ChangeResult::Invalid(TOO_MANY_PLACEMENTS.to_owned()))?,
     };
     table.datacenters = datacenters;
+    if most < REPLICAS_DEFAULT && record.version() >= GROWTH_SINCE {
+        table.replica_choice = ReplicaChoice::User;
+    }
     Ok(table)
 }
 
@@ -263,6 +278,8 @@ fn result_for(table: &Table, options: &TableOptions, datacenters: &[(String, u8)
         // No table has 0 replicas.
         let is_alike = table.has_replicas(datacenters);
         options.replication = if is_alike { table.options.replication } else { 0 };
+    } else if options.replication == REPLICAS_UNCHOSEN {
+        options.replication = table.options.replication;
     }
     if table.satisfies(&options) {
         return ChangeResult::Done;
