@@ -218,7 +218,13 @@ pub trait Engine: Send + Sync {
 
     /// Durably writes all closed memtables to files. Returns the new persisted sequence. After an error the oldest
     /// memtables may be written: see [`Engine::persisted_sequence`]. Slow: call it from a maintenance thread.
-    fn flush(&self) -> Result<Sequence, EngineError>;
+    fn flush(&self) -> Result<Sequence, EngineError> {
+        self.flush_through(Sequence(u64::MAX))
+    }
+
+    /// As [`Engine::flush`], but the memtables with inserts after `last` stay in memory. [`Engine::rotate`] must have been called right
+    /// after the insert `last`, so the files then have all inserts up to this one.
+    fn flush_through(&self, last: Sequence) -> Result<Sequence, EngineError>;
 
     /// Runs one round of compaction, if one is due. Slow: call it from a maintenance thread.
     fn compact(&self) -> Result<(), EngineError>;

@@ -47,8 +47,9 @@ const QUESTIONS_MAX: usize = 16;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a part that has missed its hold does not count.
-const LACKS_HOLD: &str = "it has missed the hold, so it may not fit the other parts: too few nodes took part, or the voters \
-                          have not agreed in time; only `quoit restore --allow-missing` uses it";
+const LACKS_HOLD: &str = "it has missed the hold, so it may not fit the other parts: too few nodes took part, the voters \
+                          have not agreed in time, or this node was paused or could not sync its commit log in time; \
+                          only `quoit restore --allow-missing` uses it";
 
 /// What the threads of the service give to the event loop.
 pub enum SnapshotAnswer {
@@ -131,7 +132,7 @@ impl SnapshotService {
     }
 
     /// Makes a snapshot in another folder than the operators', for a backup. Waits for a flush, and perhaps for a hold. Returns how long
-    /// the flush took.
+    /// the stores took to freeze, without the flush.
     ///
     /// # Errors
     /// Why no snapshot was made, as text for people.

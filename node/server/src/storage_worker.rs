@@ -42,7 +42,7 @@ use quoit_storage::store::{Durability, Expired, Maintainer, Reader, Writer};
 use quoit_storage_files::tables::Tables;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-pub use freezer::{FreezeError, Freezer, FrozenStore};
+pub use freezer::{ClosedStore, FreezeError, Freezer, FrozenStore};
 pub use polling::Polling;
 pub use requests::{Answered, Answers, Request, Requests};
 

@@ -111,8 +111,8 @@ impl Engine for Delayed {
         self.later.rotate()
     }
 
-    fn flush(&self) -> Result<Sequence, EngineError> {
-        self.later.flush()
+    fn flush_through(&self, last: Sequence) -> Result<Sequence, EngineError> {
+        self.later.flush_through(last)
     }
 
     fn compact(&self) -> Result<(), EngineError> {

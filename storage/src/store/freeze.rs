@@ -8,11 +8,39 @@
 //! 2. [`Maintainer::freeze`] flushes the memtable, and lets the caller take hold of the files before the next flush.
 //!
 //! Compactions may run meanwhile: they replace files, but not the content.
+//!
+//! The files of step 2 may have later writes too. [`Writer::begin_exact_freeze`] excludes that, so its state is that of the call, however
+//! long the flush takes: flushes stop at its memtable until the files are held, and masks wait.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
 use super::{CommitError, Maintainer, Writer, lock};
 use crate::engine::Sequence;
+
+/// Gets the encoded state of the virtual nodes, or the reason why there is none.
+type OnFlushed = Box<dyn FnOnce(Result<Bytes, String>) + Send>;
+
+/// The exact freezes that wait for their flush, each with its last log record, ascending.
+#[derive(Clone, Default)]
+pub(super) struct Freezes(Arc<Mutex<VecDeque<(Sequence, OnFlushed)>>>);
+
+impl Freezes {
+    /// The last log record of the earliest freeze.
+    pub(super) fn first(&self) -> Option<Sequence> {
+        lock(&self.0).front().map(|(last, _)| *last)
+    }
+
+    /// Ends the earliest freeze. The list stays locked during its call, so that no mask comes before the files are held.
+    pub(super) fn end_first(&self, result: Result<Bytes, String>) {
+        let mut waiting = lock(&self.0);
+        if let Some((_, on_flushed)) = waiting.pop_front() {
+            on_flushed(result);
+        }
+    }
+}
 
 impl Writer {
     /// Closes the memtable after the last commit. Pass the returned sequence to [`Maintainer::freeze`]. Call this
@@ -21,6 +49,23 @@ impl Writer {
     /// # Errors
     /// See [`CommitError`].
     pub fn begin_freeze(&mut self) -> Result<Sequence, CommitError> {
+        self.close_memtable(None)
+    }
+
+    /// As [`Writer::begin_freeze`]. The next [`Maintainer::flush`] calls `on_flushed` when the files have all commits up to this call,
+    /// and no later one. `on_flushed` gets the state for [`super::Frozen::open`], or a message for the operator. It takes hold of the
+    /// files, and must be quick.
+    ///
+    /// # Errors
+    /// See [`CommitError`]. `on_flushed` is not called then.
+    pub fn begin_exact_freeze(
+        &mut self,
+        on_flushed: impl FnOnce(Result<Bytes, String>) + Send + 'static,
+    ) -> Result<Sequence, CommitError> {
+        self.close_memtable(Some(Box::new(on_flushed)))
+    }
+
+    fn close_memtable(&mut self, on_flushed: Option<OnFlushed>) -> Result<Sequence, CommitError> {
         // Commit a lease that changes nothing. This syncs the log, and gives the tables the log's last sequence.
         self.extend_lease(self.lease);
         self.commit()?;
@@ -30,6 +75,7 @@ impl Writer {
         let mut checkpoints = lock(&shared.checkpoints);
         self.engine.rotate();
         checkpoints.push(self.checkpoint(last));
+        lock(&self.freezes.0).extend(on_flushed.map(|it| (last, it)));
         Ok(last)
     }
 }

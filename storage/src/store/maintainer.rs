@@ -4,10 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::flushed::Flushed;
+use super::freeze::Freezes;
 use super::{Shared, lock};
 use crate::disk::Disk;
-use crate::engine::{Engine, EngineError, Room};
+use crate::engine::{Engine, EngineError, Room, Sequence};
 use crate::log::{free_retired, free_spares};
+
+/// Why a freeze has no state although no flush has failed.
+const NOT_FLUSHED: &str = "the memory was not written to the files: try again";
 
 /// Maintains the tables, from threads of the caller.
 #[derive(Clone)]
@@ -15,12 +19,15 @@ pub struct Maintainer {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) shared: Arc<Shared>,
+    pub(super) freezes: Freezes,
 }
 
 impl Maintainer {
     /// Whether a closed memtable or a mask waits for a flush, or a checkpoint waits to be written.
     pub fn has_work(&self) -> bool {
-        self.engine.has_unsaved_masks() || !lock(&self.shared.checkpoints).is_empty()
+        self.engine.has_unsaved_masks()
+            || !lock(&self.shared.checkpoints).is_empty()
+            || self.freezes.first().is_some()
     }
 
     /// Flushes closed memtables, writes their checkpoint, and lets the log be cut. Also keeps a spare segment ready.
@@ -59,8 +66,26 @@ impl Maintainer {
         flushed
     }
 
+    /// Flushes the memtables that are closed now, and stops at each exact freeze among them.
     fn flush_closed(&self) -> Result<(), String> {
-        let flushed = self.engine.flush();
+        // A freeze gets into its list together with its checkpoint. So one that is missed below comes after all of these memtables.
+        let last = lock(&self.shared.checkpoints).last().map(|checkpoint| checkpoint.sequence);
+        let last = last.unwrap_or_else(|| self.engine.persisted_sequence());
+        while let Some(frozen) = self.freezes.first() {
+            let flushed = self.flush_through(frozen);
+            let state = lock(&self.shared.flushed).clone().filter(|it| it.sequence >= frozen);
+            let failure = || flushed.clone().err().unwrap_or_else(|| NOT_FLUSHED.to_owned());
+            self.freezes.end_first(state.map(|it| it.encode()).ok_or_else(failure));
+            flushed?;
+            if frozen >= last {
+                return Ok(());
+            }
+        }
+        self.flush_through(last)
+    }
+
+    fn flush_through(&self, last: Sequence) -> Result<(), String> {
+        let flushed = self.engine.flush_through(last);
         if flushed.is_err() {
             // The disk may be full. Give the flush the space of the spare segments: once it succeeds, the log can be
             // cut, which frees more.

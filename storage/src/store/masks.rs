@@ -88,10 +88,10 @@ impl Writer {
         Some(unwanted)
     }
 
-    /// Masks what can be masked. The batch is empty. If the log has no room, nothing changes.
+    /// Masks what can be masked. The batch is empty. Nothing changes if the log has no room, or while an exact freeze needs the files.
     pub(super) fn commit_masks(&mut self, unwanted: &Unwanted) -> Result<(), CommitError> {
         let maskings = self.maskings(unwanted);
-        if maskings.is_empty() || self.is_poisoned() {
+        if maskings.is_empty() || self.is_poisoned() || self.freezes.first().is_some() {
             return Ok(());
         }
         let appended = self.log.append_urgently(&masks_record(&maskings));

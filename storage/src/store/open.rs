@@ -15,6 +15,7 @@ use bytes::BytesMut;
 use super::batch::Batch;
 use super::derived::Underived;
 use super::due::Fronts;
+use super::freeze::Freezes;
 use super::heads::Heads;
 use super::log_space::flush_bytes;
 use super::promises::Promises;
@@ -115,6 +116,7 @@ pub fn open(
         masked_keys: 0,
         unflushed: VecDeque::new(),
         paused_counts: BTreeMap::new(),
+        freezes: Freezes::default(),
     };
     if found.has_unknown_loss {
         writer.note_other_loss()?;
@@ -132,7 +134,8 @@ pub fn open(
     if found.needs_checkpoint {
         save_findings(&mut writer)?;
     }
-    let maintainer = Maintainer { engine: engine.clone(), disk, shared: shared.clone() };
+    let freezes = writer.freezes.clone();
+    let maintainer = Maintainer { engine: engine.clone(), disk, shared: shared.clone(), freezes };
     Ok(Opened { writer, reader: Reader::new(engine, shared), maintainer, report: found.report })
 }
 

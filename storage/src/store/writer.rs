@@ -14,6 +14,7 @@ use super::batch::Batch;
 use super::calls::CallMemory;
 use super::distrust::PlacementSet;
 use super::due::Fronts;
+use super::freeze::Freezes;
 use super::heads::Heads;
 use super::held::Held;
 use super::ingestion::Unflushed;
@@ -83,6 +84,7 @@ pub struct Writer {
     pub(super) trees: Trees,
     pub(super) journal: Journal,
     pub(super) unflushed: Unflushed,
+    pub(super) freezes: Freezes,
     /// The digests count pairs that were damaged and then overwritten. The next start computes them anew from the
     /// tables.
     pub(super) recount_due: bool,

@@ -428,7 +428,7 @@ impl Engine for TwinEngine {
         Some(sequence)
     }
 
-    fn flush(&self) -> Result<Sequence, EngineError> {
+    fn flush_through(&self, last: Sequence) -> Result<Sequence, EngineError> {
         let mut state = self.alive()?;
         state.save_list();
         if state.flush_failures_left > 0 {
@@ -436,7 +436,9 @@ impl Engine for TwinEngine {
             return Err(EngineError::Io("a simulated fault: flush".into()));
         }
         let lacks_space = state.flushes_singly && state.sealed.len() > 1;
-        while let Some(sealed) = state.sealed.pop_front() {
+        while state.sealed.front().is_some_and(|it| it.sequence <= last)
+            && let Some(sealed) = state.sealed.pop_front()
+        {
             let stored = Arc::make_mut(&mut state.stored);
             for (key, entry) in sealed.layer.iter() {
                 match entry {
@@ -452,8 +454,10 @@ impl Engine for TwinEngine {
             }
         }
         // Records without changes for the tables need no flush: the log may drop them.
-        if state.active_bytes == 0 {
+        if state.active_bytes == 0 && state.sealed.is_empty() {
             state.persisted = state.published;
+        } else if last <= state.published {
+            state.persisted = state.persisted.max(last);
         }
         Ok(state.persisted)
     }

@@ -1,4 +1,6 @@
 //! Freezes the stores of all shards for a part of a snapshot, at the moment that the core chooses.
+//!
+//! Only the closing of the memtables lies inside the hold. Their flush follows it, and may take any time.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -7,14 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quoit_core::event::{Event, PartEvent, PartStep};
-use quoit_ring::{ClusterRecord, Epoch, ShardCount};
+use quoit_ring::{ClusterRecord, Epoch, ShardCount, ShardId};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::SnapshotAnswer;
 use super::coverage;
 use crate::clock::Clock;
 use crate::directories::Directories;
-use crate::storage_worker::{Freezer, FrozenStore};
+use crate::storage_worker::{ClosedStore, Freezer, FrozenStore};
 
 /// How long a thread waits for the next step. The core gives up earlier, so only an event loop that has ended takes this long.
 const STEP_MAX: Duration = Duration::from_secs(120);
@@ -37,7 +39,7 @@ pub(super) struct FrozenPart {
     pub(super) record: ClusterRecord,
     pub(super) made_ms: u64,
     pub(super) hold: Option<Epoch>,
-    /// How long the stores took to freeze, without the waits for a hold.
+    /// How long the stores took to freeze, without the waits for a hold and for the flush.
     pub(super) took: Duration,
 }
 
@@ -75,52 +77,70 @@ impl Freezing {
             match steps.recv_timeout(STEP_MAX).map_err(|_| "the node is stopping")? {
                 PartStep::Freeze(record) => {
                     let (made_ms, began) = (self.clock.wall().0, Instant::now());
-                    let frozen = self.freeze_stores(&record)?;
-                    let record = ClusterRecord::clone(&record);
-                    part = Some(FrozenPart {
-                        frozen,
-                        record,
-                        made_ms,
-                        hold: None,
-                        took: began.elapsed(),
-                    });
+                    let closed = self.close_stores()?;
+                    part = Some((closed, record, made_ms, began.elapsed()));
                     self.tell(snapshot, PartEvent::Frozen);
                 }
                 PartStep::Store { hold } => {
-                    return Ok(FrozenPart {
-                        hold,
-                        ..part.expect("the core has the store frozen first")
-                    });
+                    let (closed, record, made_ms, took) =
+                        part.expect("the core has the store frozen first");
+                    let frozen = self.flush_stores(closed, &record)?;
+                    let record = ClusterRecord::clone(&record);
+                    return Ok(FrozenPart { frozen, record, made_ms, hold, took });
                 }
             }
         }
     }
 
-    /// Freezes all stores at the same time, so that a hold has to last for only one flush.
-    fn freeze_stores(&self, record: &ClusterRecord) -> Result<Vec<FrozenStore>, String> {
-        if let [only] = &self.freezers[..] {
-            return Ok(vec![only.freeze().map_err(|error| error.to_string())?]);
-        }
+    /// Closes the memtables of all stores. A stopped shard has `None`.
+    fn close_stores(&self) -> Result<Vec<Option<ClosedStore>>, String> {
+        self.for_each_shard(&self.freezers, |shard, freezer| {
+            let closed = self.works(shard).then(|| freezer.freeze()).filter(|_| self.works(shard));
+            closed.transpose().map_err(|error| error.to_string())
+        })
+    }
+
+    fn flush_stores(
+        &self,
+        closed: Vec<Option<ClosedStore>>,
+        record: &ClusterRecord,
+    ) -> Result<Vec<FrozenStore>, String> {
+        self.for_each_shard(closed.into_iter().zip(&self.freezers), |shard, (closed, freezer)| {
+            // The disk may also fail during the flush.
+            match closed.map(ClosedStore::flush).filter(|_| self.works(shard)) {
+                Some(frozen) => frozen.map_err(|error| error.to_string()),
+                None => coverage::of_stopped(freezer, shard, self.directories.node(), record),
+            }
+        })
+    }
+
+    /// Whether a shard is not stopped. The only shard of a node never is: the node ends with it.
+    fn works(&self, shard: ShardId) -> bool {
+        self.freezers.len() == 1 || self.directories.of(shard).trouble().is_none()
+    }
+
+    /// Runs `work` for all shards at the same time, each with its element of `inputs`.
+    fn for_each_shard<I: Send, O: Send>(
+        &self,
+        inputs: impl IntoIterator<Item = I>,
+        work: impl Fn(ShardId, I) -> Result<O, String> + Sync,
+    ) -> Result<Vec<O>, String> {
+        let (count, work) = (self.freezers.len(), &work);
         thread::scope(|scope| {
             let mut threads = Vec::new();
-            let shards = ShardCount::at_most(self.freezers.len()).all();
-            for (shard, freezer) in shards.zip(&self.freezers) {
-                let works = move || self.directories.of(shard).trouble().is_none();
-                // The disk may also fail during the flush.
-                let freeze = move || match works().then(|| freezer.freeze()).filter(|_| works()) {
-                    Some(frozen) => frozen.map_err(|error| error.to_string()),
-                    None => coverage::of_stopped(freezer, shard, self.directories.node(), record),
-                };
+            for (shard, input) in ShardCount::at_most(count).all().zip(inputs) {
                 let builder = thread::Builder::new().name("quoit-snapshot".into());
-                let spawned = builder.spawn_scoped(scope, freeze);
+                let spawned = builder.spawn_scoped(scope, move || work(shard, input));
                 threads.push(spawned.map_err(|error| error.to_string())?);
             }
-            let mut stores = Vec::new();
+            let mut outputs = Vec::new();
             for (shard, thread) in threads.into_iter().enumerate() {
-                let frozen = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-                stores.push(frozen.map_err(|error| format!("shard {shard}: {error}"))?);
+                let output = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                let of_shard =
+                    |error| if count > 1 { format!("shard {shard}: {error}") } else { error };
+                outputs.push(output.map_err(of_shard)?);
             }
-            Ok(stores)
+            Ok(outputs)
         })
     }
 

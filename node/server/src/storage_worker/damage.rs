@@ -313,7 +313,7 @@ mod tests {
 
     /// Damages the only table file, has `report` called with its path and its checksum, and waits for the repair.
     fn lose_stand_in(worker: &StorageWorker, report: impl FnOnce(&Path, u128)) {
-        let held = worker.freezer.freeze().unwrap().tables;
+        let held = worker.freezer.freeze().unwrap().flush().unwrap().tables;
         let file = &held.tables[0];
         let path = held.directory.join(&file.name);
         let mut bytes = fs::read(&path).unwrap();

@@ -2,7 +2,7 @@
 //! tables.
 
 use std::ops::Range;
-use std::sync::mpsc::{Sender, sync_channel};
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use super::writer::{SequenceSender, Work, WriterCommand};
 /// with later writes.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// Takes the state of the store at one moment. Any thread may call. The calls wait for a flush.
+/// Takes the state of the store at one moment. Any thread may call.
 #[derive(Clone)]
 pub struct Freezer {
     /// The channel to the writer. It is `None` once the node stops, because the writer ends when the last sender
@@ -34,6 +34,33 @@ pub struct FrozenStore {
     pub flushed: Bytes,
     /// The files of the tables.
     pub tables: HeldTables,
+}
+
+/// A state of the store whose moment is fixed, and whose files are still being written.
+pub struct ClosedStore {
+    sequence: Sequence,
+    maintainer: Maintainer,
+    flushed: Receiver<Result<(Bytes, HeldTables), String>>,
+}
+
+impl ClosedStore {
+    /// Waits for the flush.
+    ///
+    /// # Errors
+    /// See [`FreezeError`].
+    pub fn flush(self) -> Result<FrozenStore, FreezeError> {
+        // Each call ends at least one freeze, unless another thread has done so. A failure reaches the freeze that it concerns.
+        loop {
+            match self.flushed.try_recv() {
+                Ok(result) => {
+                    let (flushed, tables) = result.map_err(FreezeError::Flush)?;
+                    return Ok(FrozenStore { sequence: self.sequence, flushed, tables });
+                }
+                Err(TryRecvError::Empty) => drop(self.maintainer.flush()),
+                Err(TryRecvError::Disconnected) => return Err(FreezeError::Stopping),
+            }
+        }
+    }
 }
 
 /// Why the state could not be taken. The store works on as before.
@@ -71,16 +98,20 @@ impl Freezer {
         &self.tables
     }
 
-    /// Takes the present state. It contains everything that was committed before the call, and perhaps some
-    /// later writes.
+    /// Fixes the present state, without waiting for a flush. It contains everything that was committed before the call, and nothing
+    /// that is submitted after its return.
     ///
     /// # Errors
     /// See [`FreezeError`].
-    pub fn freeze(&self) -> Result<FrozenStore, FreezeError> {
-        let sequence = self.close(WriterCommand::CloseMemory)?;
-        let hold = || Ok(self.tables.hold());
-        let (sequence, flushed, tables) = self.flush(sequence, hold)?;
-        Ok(FrozenStore { sequence, flushed, tables })
+    pub fn freeze(&self) -> Result<ClosedStore, FreezeError> {
+        let (sender, flushed) = sync_channel(1);
+        let tables = Arc::clone(&self.tables);
+        // The send fails only if nobody needs the files any more.
+        let hold = move |state: Result<Bytes, String>| {
+            drop(sender.send(state.map(|state| (state, tables.hold()))));
+        };
+        let sequence = self.close(|closed| WriterCommand::Freeze(Box::new(hold), closed))?;
+        Ok(ClosedStore { sequence, maintainer: self.maintainer.clone(), flushed })
     }
 
     /// Writes everything that is committed to the table files.
@@ -104,7 +135,7 @@ impl Freezer {
             self.close(|closed| WriterCommand::DistrustAndClose(lost.to_vec(), closed))?;
         let mut remove = Some(remove);
         let once = || remove.take().map_or(Ok(()), |remove| remove());
-        let removed = self.flush(sequence, once).map(|_| ());
+        let removed = self.flush(sequence, once);
         // Send this even after an error: the virtual nodes are distrusted already, and the core has to know
         // it to refill them.
         self.send(WriterCommand::ReportLoss(lost.to_vec()))?;
@@ -129,15 +160,15 @@ impl Freezer {
     }
 
     /// Flushes the memory that was closed at `sequence`, and calls `hold` before anything else is flushed.
-    fn flush<T>(
+    fn flush(
         &self,
         mut sequence: Sequence,
-        mut hold: impl FnMut() -> Result<T, String>,
-    ) -> Result<(Sequence, Bytes, T), FreezeError> {
+        mut hold: impl FnMut() -> Result<(), String>,
+    ) -> Result<(), FreezeError> {
         for _ in 0..ATTEMPTS_MAX {
             let held = self.maintainer.freeze(sequence, &mut hold).map_err(FreezeError::Flush)?;
-            if let Some((flushed, held)) = held {
-                return Ok((sequence, flushed, held));
+            if held.is_some() {
+                return Ok(());
             }
             // The memory was flushed together with later writes. Close it again, and try to flush it alone.
             sequence = self.close(WriterCommand::CloseMemory)?;

@@ -55,6 +55,8 @@ pub(super) enum Work {
 pub(super) enum WriterCommand {
     /// Close the tables' memory, which then contains everything that was committed.
     CloseMemory(SequenceSender),
+    /// Close the memory for a snapshot. The thread that flushes calls the function, as [`Writer::begin_exact_freeze`] says.
+    Freeze(Box<dyn FnOnce(Result<Bytes, String>) + Send>, SequenceSender),
     /// Distrust the virtual nodes with these key ranges, and close the memory. The ranges are about to be
     /// removed.
     DistrustAndClose(KeyRanges, SequenceSender),
@@ -77,6 +79,9 @@ impl WriterCommand {
         };
         match self {
             Self::CloseMemory(closed) => close(writer, closed),
+            Self::Freeze(on_flushed, closed) => {
+                let _ = closed.send(writer.begin_exact_freeze(on_flushed));
+            }
             Self::DistrustAndClose(lost, closed) => {
                 writer.distrust_ranges(&lost);
                 close(writer, closed);

@@ -145,8 +145,8 @@ impl Engine for Tables {
         Some(Sequence(published))
     }
 
-    fn flush(&self) -> Result<Sequence, EngineError> {
-        self.flush_closed()?;
+    fn flush_through(&self, last: Sequence) -> Result<Sequence, EngineError> {
+        self.flush_closed(last)?;
         // The threads that compact may be busy for long.
         self.views.pin_indexes(PINNED_BY_FLUSH_MAX);
         Ok(self.persisted_sequence())

@@ -35,14 +35,18 @@ const OVERHEAD_DIVISOR: u64 = 8;
 const GROUP_BYTES: usize = 256 << 10;
 
 impl Tables {
-    /// Flushes the memtables that were closed before the call. Later ones must wait: otherwise steady writes could keep the call
+    /// Flushes the memtables that were closed before the call, up to `limit`. Later ones must wait: otherwise steady writes could keep the call
     /// from returning, and the caller from cutting the log.
-    pub(super) fn flush_closed(&self) -> Result<(), EngineError> {
+    pub(super) fn flush_closed(&self, limit: Sequence) -> Result<(), EngineError> {
         let mut has_failed = self.flushing.lock().expect("a flush does not panic");
+        let published = self.highest_sequence();
         let closed_count = self.closed_count.load(Ordering::Acquire);
         // First, because masks free the space that the memtables may lack.
         self.update_families(&has_failed).map_err(Failure::of_write)?;
         for _ in 0..closed_count {
+            if self.views.oldest_closed().is_some_and(|oldest| oldest.last > limit) {
+                break;
+            }
             // On a full disk, a job would use the space that the flush needs.
             let _turn = has_failed.then(|| self.space.account.turn());
             let begin = || (self.views.oldest_closed(), self.rows.update());
@@ -57,7 +61,8 @@ impl Tables {
         }
         self.space.is_starved.store(false, Ordering::Relaxed);
         // Records that did not change the tables, such as leases, need no flush. Without this, the log could never drop them.
-        let last = self.sequence_if_flushed().filter(|last| *last > self.persisted_sequence());
+        let last = self.sequence_if_flushed().or((limit <= published).then_some(limit));
+        let last = last.filter(|last| *last > self.persisted_sequence());
         last.map_or(Ok(()), |last| {
             self.commit(NewFiles::default(), Memtables::Stay, |list| list.sequence = last)
                 .map_err(Failure::of_write)

@@ -239,6 +239,24 @@ fn a_snapshot_never_trusts_what_a_later_mask_has_taken() {
 }
 
 #[test]
+fn masks_wait_until_an_exact_freeze_has_its_files() {
+    let mut rig = filled(true);
+    let (sender, sizes) = std::sync::mpsc::channel();
+    let tables = rig.tables.clone();
+    let measure = move |_| sender.send(tables.copy().open().size().disk_bytes).unwrap();
+    rig.writer.begin_exact_freeze(measure).unwrap();
+    let drop_all = |rig: &mut Rig| {
+        rig.writer.clean(all_but(&[], &[]), CleanupPosition::Start([].into())).unwrap();
+        rig.writer.commit().unwrap();
+        rig.maintainer.flush().unwrap();
+    };
+    drop_all(&mut rig);
+    assert!(sizes.recv().unwrap() > 0);
+    drop_all(&mut rig);
+    assert_eq!(rig.tables.copy().open().size().disk_bytes, 0);
+}
+
+#[test]
 fn an_older_log_beside_masked_files_is_a_loss() {
     let mut rig = filled(true);
     let (older, _) = rig.copy_killed();

@@ -51,6 +51,38 @@ fn a_frozen_store_has_all_committed_writes_and_no_later_ones() {
 }
 
 #[test]
+fn an_exact_freeze_has_no_later_write_however_many_memtables_wait_for_the_flush() {
+    let mut rig = Rig::new(1);
+    let (sender, frozen) = std::sync::mpsc::channel();
+    for (time, value) in [(1, "first"), (3, "second")] {
+        rig.apply(write(&key(0), time, value));
+        let (sender, tables) = (sender.clone(), rig.tables.clone());
+        let hold = move |state: Result<_, _>| sender.send((state.unwrap(), tables.copy())).unwrap();
+        rig.writer.begin_exact_freeze(hold).unwrap();
+        rig.apply(write(&key(1), time + 1, "later"));
+        rig.writer.rotate();
+    }
+    rig.maintainer.flush().unwrap();
+    assert!(!rig.maintainer.has_work());
+    let rows = frozen.try_iter().map(|(state, tables)| {
+        let frozen = Frozen::open(Arc::new(tables.open()), &state).unwrap();
+        [0, 1].map(|number| known(&frozen, &key(number)).set.vector().greatest().0)
+    });
+    assert_eq!(Vec::from_iter(rows), [[1, 0], [3, 2]]);
+}
+
+#[test]
+fn an_exact_freeze_of_an_empty_memtable_succeeds_although_a_write_follows() {
+    let mut rig = Rig::new(1);
+    rig.flush();
+    let (sender, states) = std::sync::mpsc::channel();
+    rig.writer.begin_exact_freeze(move |state| sender.send(state).unwrap()).unwrap();
+    rig.apply(write(&key(0), 1, "later"));
+    rig.maintainer.flush().unwrap();
+    states.try_recv().unwrap().unwrap();
+}
+
+#[test]
 fn a_pair_that_one_replica_has_garbage_collected_does_not_come_back_from_another() {
     for key in [key(0), key(1)] {
         let policy = policy(&key);
