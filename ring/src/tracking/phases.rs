@@ -31,7 +31,7 @@ pub enum SweepKind {
     Feed,
     /// Ends [`Phase::Filling`] of indexes: afterwards all values have their entries.
     Indexes,
-    /// Ends [`Phase::Draining`]: afterwards no key has an event for the feed, or can get one.
+    /// Ends [`Phase::Draining`]: afterwards each write that has taken effect in the epochs of the feed is published.
     Drain,
     /// Removes the rows of local indexes that were dropped.
     Rows,

@@ -3,12 +3,12 @@
 //! A key whose replicas differ gets a round under a ballot above all of theirs. So each state that only a minority holds has either
 //! taken effect when the round ends, or never will. A key that all replicas hold alike is left alone, unless its state needs work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::tracking::SweepKind;
-use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, Table, TableId};
+use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Table, TableId};
 use quoit_storage::layout::StoredKey;
 
 use crate::messages::parts::client_key;
@@ -20,6 +20,8 @@ pub(super) struct Comparison {
     /// Stored bytes up to which all lists are complete (excluded); `None` for the end of the shard.
     until: Option<Bytes>,
     keys: BTreeMap<Bytes, Held>,
+    /// The members that send no list.
+    absent: BTreeSet<NodeId>,
 }
 
 /// What the replicas hold under a key.
@@ -48,8 +50,8 @@ pub(super) struct Need {
 
 impl Comparison {
     /// The comparison of lists that are to end at `until`.
-    pub(super) fn new(until: Option<Bytes>) -> Self {
-        Self { until, keys: BTreeMap::new() }
+    pub(super) fn new(until: Option<Bytes>, absent: BTreeSet<NodeId>) -> Self {
+        Self { until, keys: BTreeMap::new(), absent }
     }
 
     pub(super) fn add(&mut self, list: KeyList) {
@@ -82,8 +84,8 @@ impl Comparison {
         let (mut tasks, mut omitted) = (Vec::new(), Vec::new());
         for (bytes, Held { latest, holders }) in self.keys {
             let Ok(key) = StoredKey::from_bytes(bytes) else { continue };
-            let replicas =
-                record.replica_count(record.vnodes.vnode_of(key.token()), table.placement());
+            let replicas = record.primaries(record.vnodes.vnode_of(key.token()), table.placement());
+            let replicas = replicas.filter(|it| !self.absent.contains(it)).count();
             let differs = holders < replicas || latest.ballot.is_none();
             let task = task_for(&latest, differs, kind, table.options.policy);
             let entries = if differs { Vec::new() } else { latest.entries };

@@ -12,6 +12,8 @@ use crate::messages::sweeps::Obstacle;
 pub(super) enum Wait {
     /// These members cannot be reached, or do not answer.
     Members(Vec<NodeId>),
+    /// Without these members, which cannot be reached, some keys have no majority.
+    Majority(Vec<NodeId>),
     /// The member has refused a question.
     Refused(NodeId, Obstacle),
     /// The member has keys that the owners may lack.
@@ -37,10 +39,14 @@ impl Wait {
             "if replicas are lost for good, `quoit tables alter {table} --feed discard` gives up the table's events"
         );
         let object = match self {
-            Self::Members(nodes) => {
+            Self::Members(nodes) | Self::Majority(nodes) => {
+                let needed = match self {
+                    Self::Majority(_) => "a majority of the replicas",
+                    _ => "all members",
+                };
                 let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
                 format!(
-                    "{}, because it needs all members: start or remove each that is down",
+                    "{}, because it needs {needed}: start or remove each that is down",
                     names.join(", ")
                 )
             }

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::tracking::{Lane, Sweep, SweepKind, Tracking, TrackingStep};
 use quoit_ring::{
-    ClusterRecord, Epoch, HybridTime, NodeId, ShardId, Table, TableId, VnodeIndex, WallTime,
+    ClusterRecord, ConflictPolicy, Epoch, HybridTime, NodeId, ShardId, Table, TableId, VnodeIndex,
+    WallTime,
 };
 use quoit_storage::layout::{token_of, vnode_range};
 
@@ -258,11 +259,14 @@ impl Walk {
 
     fn fence(&mut self, around: &mut Surroundings<'_, '_>) {
         let Some(record) = around.turn.cluster.consensus.current_shared() else { return };
-        let (clearance, question) = (
-            Clearance::new(record.clone()),
-            SweepQuestion::Fence(record.epoch.max(self.progress.began), around.table.id),
-        );
-        match around.ask_members(around.members().map(|node| (node, question.clone())).collect()) {
+        // In other tables, an acknowledged write may be on one replica only.
+        let needs_all = self.progress.sweep.kind != SweepKind::Drain
+            || around.table.options.policy != ConflictPolicy::Register;
+        let (asked, absent): (BTreeSet<NodeId>, _) =
+            around.members().partition(|it| needs_all || around.turn.cluster.is_reachable(*it));
+        let clearance = Clearance::new(record.clone(), absent);
+        let question = SweepQuestion::Fence(record.epoch.max(self.progress.began), around.table.id);
+        match around.ask_members(asked.into_iter().map(|node| (node, question.clone())).collect()) {
             Ok(asked) => {
                 self.wake_at = Some(asked.at.plus_ms(ANSWER_MS));
                 self.step = Step::Fencing(asked, clearance);
@@ -297,6 +301,8 @@ impl Walk {
             }
             last = vnode;
         }
+        let absent = clearance.absent.clone();
+        shares.retain(|replica, _| !absent.contains(replica));
         let Progress { sweep, began, ref from, .. } = self.progress;
         let own = around.turn.own();
         let takes_entries =
@@ -325,7 +331,7 @@ impl Walk {
                 self.wake_at = Some(asked.at.plus_ms(self.list_ms));
                 let until = vnode_range(record.vnodes, last).1.filter(|_| last.0 + 1 < end);
                 let until = until.iter().chain(self.progress.until()).min().cloned();
-                self.step = Step::Listing(asked, Comparison::new(until), u8::MAX);
+                self.step = Step::Listing(asked, Comparison::new(until, absent), u8::MAX);
             }
             Err(wait) => self.fail(wait, around),
         }

@@ -306,6 +306,61 @@ fn a_sweep_waits_until_a_former_owner_has_handed_its_keys_over() {
 }
 
 #[test]
+fn a_feed_ends_with_all_acknowledged_writes_while_any_one_replica_is_down() {
+    for down in 1..=3 {
+        let world = World::with(down, 3, without_repair);
+        let mut it = Tracked::in_world(world, ConflictPolicy::Register, vec![feed(1)]);
+        let up = node(down % 3 + 1);
+        for name in (0..8).map(named) {
+            it.world.put(up, it.table, put(name, "v")).expect("all nodes run");
+        }
+        // The last events are not published yet.
+        it.world.crash(node(down), false);
+        track(&mut it, up, TrackingChange::DisableFeed);
+        it.world.run_until("the feed ends", |world| {
+            world.record(up).table("t").is_some_and(|table| table.feed().is_none())
+        });
+        it.world.recover_all();
+        it.world.run_ms(3_000);
+        assert_eq!(it.shown_events().len(), 8);
+    }
+}
+
+#[test]
+fn a_write_that_only_an_absent_replica_holds_adds_nothing_to_a_feed_that_has_ended() {
+    let world = World::with(7, 3, without_repair);
+    let mut it = Tracked::in_world(world, ConflictPolicy::Register, vec![feed(1)]);
+    let (name, holder, [other, _]) = key_of_last_replica(&it);
+    write_to_one_replica(&mut it, holder, put(name, "unknown"));
+    track(&mut it, other, TrackingChange::DisableFeed);
+    it.world.run_until("the feed ends", |world| {
+        world.record(other).table("t").is_some_and(|table| table.feed().is_none())
+    });
+    assert!(it.world.read(other, it.table, name).is_empty());
+    it.world.recover_all();
+    it.world.run_ms(5_000);
+    assert_eq!(it.shown_events(), [""; 0]);
+    let state = it.world.latest_state(it.table, &key(name));
+    let extension = state.versions().last().and_then(|it| it.extension.as_ref());
+    assert!(extension.is_none_or(|it| it.outbox.is_empty()));
+}
+
+#[test]
+fn a_feed_does_not_end_while_its_only_replica_of_some_keys_is_down() {
+    let single = TableOptions { replication: 1, ..options(ConflictPolicy::Register) };
+    let mut it = untracked(World::with(7, 3, without_repair), single);
+    track(&mut it, node(1), feed(1));
+    finish_sweeps(&mut it);
+    let up = sweeper(&it);
+    it.world.crash(node(up.0 % 3 + 1), false);
+    track(&mut it, up, TrackingChange::DisableFeed);
+    it.world.run_ms(10_000);
+    assert_eq!(phases(&it, up), [Phase::Draining]);
+    it.world.recover_all();
+    finish_sweeps(&mut it);
+}
+
+#[test]
 fn a_feed_ends_after_its_last_event_and_leaves_the_record_after_its_retention() {
     let mut it = Tracked::in_world(
         World::with(7, 3, without_repair),
@@ -314,11 +369,10 @@ fn a_feed_ends_after_its_last_event_and_leaves_the_record_after_its_retention() 
     );
     let (name, holder, [other, _]) = key_of_last_replica(&it);
     write_to_one_replica(&mut it, holder, put(name, "last"));
-    track(&mut it, other, TrackingChange::DisableFeed);
-    it.world.put(other, it.table, put("late", "v")).expect("two are a majority");
-    it.world.run_ms(3_000);
-    assert_eq!(phases(&it, other), [Phase::Draining]);
     it.world.recover_all();
+    it.world.run_ms(100);
+    track(&mut it, other, TrackingChange::DisableFeed);
+    it.world.put(other, it.table, put("late", "v")).expect("all nodes run");
     finish_sweeps(&mut it);
     it.world.run_ms(500);
     assert_eq!(it.world.read(other, it.table, name), ["last"]);
