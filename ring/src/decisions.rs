@@ -4,9 +4,11 @@
 //!
 //! A decision concerns keys of other tables too. So when its owner is dropped, a table of decisions stays in the record, and is
 //! **retired**: it takes no further commit. The nodes remove it once all its decisions are finished (see `holds`).
+//!
+//! One table of decisions is the **registry**, where all calls with a named id meet, whatever their tables are.
 
 use crate::layout::{Rejected, Stage, end_rescaling, narrow};
-use crate::{ClusterRecord, ConflictPolicy, Table, TableId};
+use crate::{ClusterRecord, ConflictPolicy, Table, TableId, VnodeIndex};
 
 impl Table {
     /// Whether keys of this table may have intents.
@@ -56,6 +58,35 @@ impl ClusterRecord {
     /// The tables that keep the decisions of dropped tables.
     pub fn retired_tables(&self) -> impl Iterator<Item = &Table> {
         self.tables.iter().filter(|table| self.is_retired(table))
+    }
+
+    /// The registry comes last: the oldest of the tables of decisions with the most replicas. Before it are the former registries, which
+    /// have fewer replicas, and may still know recent ids.
+    ///
+    /// A registry outlives its owner as long as another `register` table has the same replicas, because it then needs no further seats.
+    pub fn registries(&self) -> Vec<TableId> {
+        let has_peer = |table: &Table| {
+            self.visible_tables().any(|it| {
+                it.options.policy == ConflictPolicy::Register
+                    && it.placement() == table.placement()
+                    && it.datacenters == table.datacenters
+            })
+        };
+        let (mut registries, mut most) = (Vec::new(), 0);
+        for table in self.tables_of_decisions() {
+            let replicas = self.replica_count(VnodeIndex(0), table.placement());
+            if replicas > most && (!self.is_retired(table) || has_peer(table)) {
+                registries.push(table.id);
+                most = replicas;
+            }
+        }
+        registries
+    }
+
+    /// The retired tables that go once their decisions are finished: all but the [registries](Self::registries).
+    pub fn removable_tables(&self) -> impl Iterator<Item = &Table> {
+        let registries = self.retired_tables().next().map_or_else(Vec::new, |_| self.registries());
+        self.retired_tables().filter(move |table| !registries.contains(&table.id))
     }
 
     /// How many further tables the cluster can have.

@@ -29,6 +29,8 @@ pub(crate) struct CallHistory {
     pub(crate) answers: Vec<Told>,
     /// Whether the clients know in the end that the call is not done.
     pub(crate) is_refused: bool,
+    /// Whether the id was reserved for this call's steps. It then stays theirs, also if no try commits.
+    pub(crate) has_reserved: bool,
     /// The tries that have committed, each with the time at which a majority was seen to hold the commit.
     pub(crate) commits: Vec<(Dot, u64)>,
 }
@@ -62,13 +64,14 @@ impl IdHistory {
             return Some("several tries have committed");
         }
         let committed_us = commits().next().map(|(_, at_us)| *at_us);
+        let is_reserved = self.calls.iter().any(|call| call.has_reserved);
         self.calls.iter().find_map(|call| {
             let (is_own, is_others) =
                 (!call.commits.is_empty(), call.commits.is_empty() && committed_us.is_some());
             let is_unseen = committed_us.is_none() && !is_complete;
             let is_true = |told: &Told| match told.verdict {
                 TransactionVerdict::Done | TransactionVerdict::DoneEarlier => is_own || is_unseen,
-                TransactionVerdict::Mismatch => is_others || is_unseen,
+                TransactionVerdict::Mismatch => is_others || is_unseen || (is_reserved && !is_own),
                 TransactionVerdict::Refused => {
                     committed_us.is_none_or(|at_us| at_us > told.asked_us)
                 }

@@ -3,7 +3,7 @@
 use std::hash::Hasher;
 
 use quoit_protocol::edit::EditKey;
-use quoit_protocol::transaction::{Step, Transact, Work};
+use quoit_protocol::transaction::{IDEMPOTENCY_MS, Step, Transact, Work};
 use quoit_protocol::{Failure, FailureCode, Key};
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 use siphasher::sip::SipHasher13;
@@ -13,6 +13,7 @@ use super::registers::{action_of, adopt_begin, condition_of};
 use super::tasks::hidden_value;
 use super::{RoutedWrite, admit, invalid, stored_key_of, unknown_table};
 use crate::coordinator::register::{DecisionTask, PrepareTask, RegisterTask};
+use crate::messages::decision::Decision;
 use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::transactions::{PrepareKey, TransactionTask};
 use crate::replica::latest_ballot;
@@ -119,7 +120,13 @@ pub(super) fn round_task(
             });
         }
         TransactionTask::Commit { try_id, begun, value } => {
-            let value = hidden_value(Some(value), ValueExpiry::Never, routed);
+            // A decision gets its expiry when it is finished. A reservation is finished from its beginning.
+            let expiry = if Decision::decode(&value).is_some_and(|it| it.is_reservation()) {
+                ValueExpiry::AfterMs(IDEMPOTENCY_MS)
+            } else {
+                ValueExpiry::Never
+            };
+            let value = hidden_value(Some(value), expiry, routed);
             (try_id.0, DecisionTask::Commit { try_time: try_id.0, begun, value })
         }
         TransactionTask::Close(try_time) => (try_time, DecisionTask::Close(try_time)),

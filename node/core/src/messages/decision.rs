@@ -8,11 +8,16 @@
 use bytes::Bytes;
 use quoit_protocol::transaction::STEPS_MAX;
 use quoit_protocol::{Key, decode};
-use quoit_ring::{TableId, WallTime};
+use quoit_ring::{HybridTime, TableId, WallTime};
 use quoit_storage::version::{Content, DecisionKey, Dot, Intent, Version};
 use serde::{Deserialize, Serialize};
 
 use crate::messages::tasks::WireDot;
+
+/// The first version of the peer protocol whose nodes let a [reservation](Decision::reservation) expire.
+pub(crate) const RESERVATIONS_SINCE: u16 = 9;
+/// What a reservation has in place of a try. No node draws this dot.
+const NO_TRY: WireDot = WireDot(HybridTime::ZERO, 0);
 
 /// A try is committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +34,16 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// The value that binds an idempotency id to the steps with this hash, whose decision is in another table. It commits no try.
+    pub fn reservation(request_hash: u64) -> Self {
+        Self { try_id: NO_TRY, request_hash, intents: Vec::new(), cut: None }
+    }
+
+    /// Whether this is a [reservation](Self::reservation).
+    pub fn is_reservation(&self) -> bool {
+        self.try_id == NO_TRY
+    }
+
     /// The value. Its first byte says whether the decision is unfinished, so that rounds need not decode it.
     pub fn encode(&self) -> Bytes {
         let mut bytes = vec![u8::from(!self.intents.is_empty())];

@@ -6,10 +6,12 @@
 //! | `reading` | reads keys until two passes agree, for calls that only read |
 //! | `preparing` | begins a try, and places its intents |
 //! | `deciding` | the tasks for the decision: to recall an earlier commit, to commit, and to refuse |
+//! | `reserving` | keeps calls on other tables from using the same named id |
 
 mod deciding;
 mod preparing;
 mod reading;
+mod reserving;
 
 use bytes::Bytes;
 use quoit_protocol::transaction::{
@@ -77,6 +79,8 @@ pub(super) struct Call {
     decision: Option<DecisionKey>,
     /// The tables of decisions that this phase asks before that of the home. The last one is being asked.
     other_homes: Vec<TableId>,
+    /// The registries that this phase asks before all of these. The last one is being asked.
+    registries: Vec<TableId>,
     /// The latest try.
     owner: Option<Try>,
     /// Whether the latest try may have intents for which no ending has begun.
@@ -128,6 +132,7 @@ enum Phase {
     Enabling,
     Recalling,
     Preparing,
+    Reserving,
     Committing,
     Refusing,
 }
@@ -142,6 +147,7 @@ impl Call {
             paused_until: None,
             decision: None,
             other_homes: Vec::new(),
+            registries: Vec::new(),
             owner: None,
             holds_keys: false,
             tries: 0,
@@ -203,6 +209,7 @@ impl Call {
             (Phase::Preparing, OwnAnswer::Task(done)) => {
                 self.on_prepared(ticket.place, *done, around)
             }
+            (Phase::Reserving, OwnAnswer::Task(done)) => self.on_reserved(&done, around),
             (Phase::Committing, OwnAnswer::Task(done)) => self.on_committed(&done, around),
             (Phase::Refusing, OwnAnswer::Task(done)) => self.on_refused(&done, around),
             (_, OwnAnswer::Response(ClientResponse::Failure(failure))) => {
@@ -221,6 +228,7 @@ impl Call {
             Phase::Enabling => self.begin_writing(around),
             Phase::Recalling => self.recall(around),
             Phase::Preparing => self.begin_try(around),
+            Phase::Reserving => self.reserve(around),
             Phase::Committing => self.commit(around),
             Phase::Refusing => self.refuse(around),
         }
@@ -264,7 +272,8 @@ impl Call {
             let outage = turn.cluster.outage(step.table, &step.key.partition)?;
             Some(not_done(FailureCode::Unavailable, format!("the key of action {number} {outage}")))
         };
-        (1..).zip(&self.parts.steps).find_map(of_step).or_else(|| self.outage_of_decision(turn))
+        let of_keys = (1..).zip(&self.parts.steps).find_map(of_step);
+        of_keys.or_else(|| self.outage_of_decision(turn)).or_else(|| self.outage_of_registry(turn))
     }
 
     fn outage_of_decision(&self, turn: &Turn<'_>) -> Option<Failure> {
@@ -284,6 +293,9 @@ impl Call {
     fn enter(&mut self, phase: Phase, around: &mut Surroundings<'_, '_>) {
         if (self.phase == Phase::Enabling) != (phase == Phase::Enabling) {
             around.turn.outbox.tell_own(OwnMessage::EnableTransactions);
+        }
+        if !matches!(phase, Phase::Reserving | Phase::Refusing) {
+            self.registries.clear();
         }
         (self.phase, self.stage, self.paused_until) = (phase, self.stage.wrapping_add(1), None);
     }
@@ -346,9 +358,10 @@ impl Call {
         self.open_commits -= u32::from(self.phase == Phase::Committing && is_certain);
         match self.phase {
             Phase::Reading | Phase::Enabling => self.fail(failure, around),
+            _ if !self.registries.is_empty() => self.on_registry_failure(failure, around),
             _ if failure.code == FailureCode::UnknownTable => self.fail(failure, around),
             Phase::Preparing => self.on_unprepared(place, failure, around),
-            Phase::Recalling | Phase::Committing | Phase::Refusing => {
+            Phase::Recalling | Phase::Reserving | Phase::Committing | Phase::Refusing => {
                 self.pause(self.outage_of_decision(around.turn).unwrap_or(failure), around)
             }
         }
@@ -411,7 +424,7 @@ impl Call {
         }
         // Once a named call has read its decision, it is as certain as a new one that it has changed nothing.
         let may_be_done = match self.phase {
-            Phase::Preparing => self.parts.is_repeated,
+            Phase::Preparing | Phase::Reserving => self.parts.is_repeated,
             _ => self.may_be_repetition(),
         };
         let is_unknown = is_committing || may_be_done || self.phase == Phase::Refusing;

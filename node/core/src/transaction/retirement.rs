@@ -55,7 +55,8 @@ impl Retirement {
             due.is_empty(table.id, record.epoch)
                 && !distrusted.any(|(vnode, _)| record.is_primary(own, vnode, placement))
         };
-        let finished = record.retired_tables().filter(is_finished).map(|table| table.id).collect();
+        let finished =
+            record.removable_tables().filter(is_finished).map(|table| table.id).collect();
         let report = RetirementReport { epoch: record.epoch, finished };
         let is_repeated =
             |(last, at): &(_, Instant)| *last == report && now.ms_since(*at) < REPEAT_MS;
@@ -83,11 +84,11 @@ impl Retirement {
     pub(crate) fn advance(&mut self, turn: &Turn<'_>) -> Option<HoldStep> {
         let (record, now) = (turn.cluster.consensus.current()?, turn.instant());
         let since = |known: &BTreeMap<_, _>, id| (id, known.get(&id).copied().unwrap_or(now));
-        self.retired = record.retired_tables().map(|it| since(&self.retired, it.id)).collect();
+        self.retired = record.removable_tables().map(|it| since(&self.retired, it.id)).collect();
         self.sealed = record.holds().sealed().iter().map(|id| since(&self.sealed, *id)).collect();
         self.reports.retain(|_, report| report.epoch >= record.epoch);
         let finished = record
-            .retired_tables()
+            .removable_tables()
             .filter(|table| self.is_finished(table, record, turn.cluster.shard()));
         let tables: BTreeSet<TableId> = finished.map(|table| table.id).collect();
         let is_stuck = |(id, at): (&TableId, &Instant)| {

@@ -41,7 +41,11 @@ impl World {
             Some(Decision::decode(state.bytes.as_ref()?).expect("nodes store valid decisions"))
         };
         let (earlier, later) = (before.and_then(decode), decode(after));
-        if let Some(decision) = &later {
+        if later.as_ref().is_some_and(Decision::is_reservation) {
+            if let Some(history) = self.transactions.ids.get_mut(&key.partition()) {
+                history.latest().has_reserved = true;
+            }
+        } else if let Some(decision) = &later {
             let dots = decision.intents.iter().map(|(.., dot)| Dot::from(*dot)).collect();
             if self.checks.tries.note_commit(decision.try_id.into(), dots, cluster.time_us()) {
                 self.on_committed_try(

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use quoit_protocol::transaction::{IDEMPOTENCY_MS, TransactionVerdict};
-use quoit_protocol::{Failure, FailureCode, Got};
+use quoit_protocol::{Failure, FailureCode, Got, Sibling};
 use quoit_ring::{ClusterRecord, Table};
 
 use super::{Call, Phase, Surroundings, faulty_answer};
@@ -33,7 +33,9 @@ impl Call {
     }
 
     pub(super) fn on_recalled(&mut self, got: &Got, around: &mut Surroundings<'_, '_>) -> Progress {
-        if let Some(sibling) = got.siblings.first() {
+        let is_free =
+            |it: &&Sibling| !self.other_homes.is_empty() && self.is_own_reservation(&it.value);
+        if let Some(sibling) = got.siblings.first().filter(|it| !is_free(it)) {
             self.end_try(Endings::give_up, around);
             return self.answer_earlier(&sibling.value, around);
         }
@@ -47,7 +49,8 @@ impl Call {
         if self.holds_keys { self.commit(around) } else { self.begin_try(around) }
     }
 
-    pub(super) fn on_all_prepared(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+    /// The try has its intents, and its id is reserved.
+    pub(super) fn on_all_reserved(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
         self.note_other_homes(around);
         if self.other_homes.is_empty() { self.commit(around) } else { self.recall(around) }
     }
@@ -97,7 +100,11 @@ impl Call {
     }
 
     /// Ends a call that has begun too long ago to commit.
-    fn on_forgotten(&mut self, may_be_done: bool, around: &mut Surroundings<'_, '_>) -> Progress {
+    pub(super) fn on_forgotten(
+        &mut self,
+        may_be_done: bool,
+        around: &mut Surroundings<'_, '_>,
+    ) -> Progress {
         self.end_try(Endings::give_up, around);
         if may_be_done { self.refuse(around) } else { self.answer_outdated(around) }
     }
@@ -105,10 +112,11 @@ impl Call {
     /// Makes sure that no call with this id has committed, and that none which has begun so far ever will.
     pub(super) fn refuse(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
         self.note_other_homes(around);
+        self.note_registries(around.turn);
         self.refuse_next(around)
     }
 
-    fn refuse_next(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
+    pub(super) fn refuse_next(&mut self, around: &mut Surroundings<'_, '_>) -> Progress {
         let task = KeyTask::Transaction(TransactionTask::Refuse(self.parts.begun));
         self.ask_decision(Phase::Refusing, OwnAction::Task(task), around)
     }
@@ -118,8 +126,10 @@ impl Call {
         done: &TaskDone,
         around: &mut Surroundings<'_, '_>,
     ) -> Progress {
-        match (&done.value, &done.finding) {
+        match (done.value.as_ref().filter(|it| !self.is_own_reservation(it)), &done.finding) {
             (Some(value), _) => self.answer_earlier(value, around),
+            // The homes tell whether this call is done. A registry only tells of others.
+            (None, _) if self.registries.pop().is_some() => self.refuse_next(around),
             (None, None) if self.other_homes.pop().is_some() => self.refuse_next(around),
             (None, None) => self.answer_refused(around),
             (None, Some(_))
@@ -150,7 +160,7 @@ impl Call {
         self.other_homes = BTreeSet::from_iter(others).into_iter().collect();
     }
 
-    fn ask_decision(
+    pub(super) fn ask_decision(
         &mut self,
         phase: Phase,
         action: OwnAction,
@@ -160,14 +170,20 @@ impl Call {
         let decision = self.decision.as_ref().expect("the table of decisions exists");
         // If the decision's coordinator is silent, another one gets the next task.
         let until = around.turn.instant().plus_ms(2 * u64::from(self.patience_ms(around.turn)));
-        let table = self.other_homes.last().copied().unwrap_or(decision.table);
+        let other = self.registries.last().or(self.other_homes.last());
+        let table = other.copied().unwrap_or(decision.table);
         self.ask(0, (table, key_of(decision)), action, until, around.turn);
         Progress::Continue
     }
 
-    /// Another try of the idempotency id has committed, with this value.
-    fn answer_earlier(&mut self, value: &[u8], around: &mut Surroundings<'_, '_>) -> Progress {
+    /// Another try of the idempotency id has committed, or has reserved it, with this value.
+    pub(super) fn answer_earlier(
+        &mut self,
+        value: &[u8],
+        around: &mut Surroundings<'_, '_>,
+    ) -> Progress {
         match Decision::decode(value) {
+            Some(_) if self.is_own_reservation(value) => self.leave_home(around),
             Some(it) if it.request_hash == self.parts.request_hash => {
                 self.answer(TransactionVerdict::DoneEarlier, around)
             }

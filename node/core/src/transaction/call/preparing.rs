@@ -143,7 +143,7 @@ impl Call {
             return self.prepare_next(around);
         }
         if !self.has_obstacle() {
-            return self.on_all_prepared(around);
+            return self.reserve(around);
         }
         self.end_try(Endings::give_up, around);
         self.conclude_refused(around)

@@ -1,5 +1,7 @@
 //! Tables that are dropped while they keep the decisions of transactions.
 
+mod registry;
+
 use quoit_protocol::TableChange;
 use quoit_protocol::transaction::{IDEMPOTENCY_MS, Step, Transact, TransactionVerdict};
 use quoit_ring::layout::Stage;

@@ -7,6 +7,7 @@ use quoit_storage::version::{ChangeFate, ChangeName};
 use super::{Basis, Bookkeeping, Computed, Outcome, ValueMissing, Verdict, WaitingRequest};
 use crate::coordinator::register::DecisionTask;
 use crate::messages::transactions::Finding;
+use crate::turn::expiry::ValueExpiry;
 
 impl Computed {
     /// Carries out a task for a decision. The outcome has the decision's value.
@@ -21,8 +22,9 @@ impl Computed {
         match task {
             DecisionTask::Commit { try_time, begun, value } => {
                 is_forgotten = !has_value && !self.remembers(*begun, basis);
-                let is_retired =
-                    matches!(basis.bookkeeping, Bookkeeping::Decision { is_retired: true });
+                // Only a reservation expires. It lists no intents, so it may vanish with a retired table.
+                let is_retired = matches!(value.expiry, ValueExpiry::Never)
+                    && matches!(basis.bookkeeping, Bookkeeping::Decision { is_retired: true });
                 match !has_value && !is_forgotten && !is_retired && self.is_open(*try_time, basis) {
                     true => made_at = self.write(value, waiting, basis).made_at,
                     false => self.close(*try_time, basis),
