@@ -13,7 +13,7 @@ use hyper::{HeaderMap, Method};
 use quoit_client::NodeId;
 use quoit_gateway::{
     Caller, Endpoint, FinishedOperation, FinishedRequest, Gateway, Hosted, HttpRequest,
-    HttpResponse, SignedHead, TraceParent, TracedCall,
+    HttpResponse, Need, SignedHead, TraceParent, TracedCall,
 };
 
 use crate::address::{Address, Query};
@@ -65,7 +65,18 @@ impl S3 {
         progress: &mut Progress,
     ) -> Outcome {
         let query = Query::parse(head.uri.query().unwrap_or_default());
-        let hosted = resolve(gateway, head, self.domain.as_deref(), &query).await?;
+        let (mut hosted, is_by_existence) =
+            resolve(gateway, head, self.domain.as_deref(), &query).await?;
+        let mut signed = None;
+        if is_by_existence && head.method != Method::OPTIONS {
+            let result = signed.insert(gateway.authenticate_head(caller, head, &hosted).await);
+            // A bucket that the client may not read must seem absent.
+            if let (Ok(SignedHead { requester, .. }), Hosted::Bucket(name)) = (result, &hosted)
+                && !requester.has_right(Need::Read(name))
+            {
+                hosted = Hosted::Elsewhere;
+            }
+        }
         let address = Address::of(head.uri.path(), &hosted)?;
         if head.method == Method::OPTIONS {
             progress.name = Some("Preflight");
@@ -81,8 +92,10 @@ impl S3 {
             unsupported::check_form(head)?;
         }
 
-        let SignedHead { requester, chunks } =
-            gateway.authenticate_head(caller, head, &hosted).await?;
+        let SignedHead { requester, chunks } = match signed {
+            Some(signed) => signed?,
+            None => gateway.authenticate_head(caller, head, &hosted).await?,
+        };
         if chunks.is_none() {
             // A browser shows its certificate also for the pages of other sites.
             if head.headers.contains_key(ORIGIN) && progress.headers.is_empty() {
@@ -95,10 +108,11 @@ impl S3 {
         payload.signatures = chunks;
         requester.admit()?;
         if hosted == Hosted::Elsewhere {
-            check_path_style(gateway, head, &address, &query).await?;
+            check_path_style(gateway, &requester, head, &address, &query).await?;
         }
         let (operation, headers) = (operation?, headers?);
         unsupported::check(&headers, &query)?;
+        unsupported::check_conditions(operation, head, &headers)?;
         progress.trace = gateway.trace_parent(&headers);
         let requester = match progress.trace {
             Some(parent) => requester.traced(parent.trace),

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use hyper::Method;
 use hyper::http::request::Parts;
 use quoit_client::TableKind;
-use quoit_gateway::{Gateway, Hosted};
+use quoit_gateway::{Gateway, Hosted, Need, Requester};
 
 use crate::address::{Address, Query};
 use crate::call::{TIMEOUT, text_of};
@@ -15,25 +15,27 @@ use crate::error::{Code, Error, excerpt};
 const LOCAL_DOMAIN: &str = "localhost";
 
 /// What the host name of a request says. A name under `localhost` may also be that of the endpoint, as `s3.localhost` is. So such a name
-/// stands for a bucket only if the bucket exists, or if the path makes no sense otherwise.
+/// stands for a bucket only if the bucket exists, or if the path makes no sense otherwise. Also returns whether the result
+/// rests on the existence of the bucket.
 pub(crate) async fn resolve(
     gateway: &Gateway,
     head: &Parts,
     domain: Option<&str>,
     query: &Query,
-) -> Result<Hosted, Error> {
+) -> Result<(Hosted, bool), Error> {
     let configured = hosted(head, domain);
     if configured != Hosted::Elsewhere {
-        return Ok(configured);
+        return Ok((configured, false));
     }
     let Hosted::Bucket(bucket) = hosted(head, Some(LOCAL_DOMAIN)) else {
-        return Ok(Hosted::Elsewhere);
+        return Ok((Hosted::Elsewhere, false));
     };
     let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
     let exists = record.table(&bucket).is_some_and(|it| it.kind() == TableKind::Bucket);
     let is_path_enough = Address::of(head.uri.path(), &Hosted::Elsewhere)
         .is_ok_and(|address| !is_path_too_short(&head.method, &address, query));
-    Ok(if exists || !is_path_enough { Hosted::Bucket(bucket) } else { Hosted::Elsewhere })
+    let hosted = if exists || !is_path_enough { Hosted::Bucket(bucket) } else { Hosted::Elsewhere };
+    Ok((hosted, exists && is_path_enough))
 }
 
 /// Where the host name of a request lies in a domain, which is in lower case.
@@ -47,9 +49,10 @@ pub(crate) fn hosted(head: &Parts, domain: Option<&str>) -> Hosted {
 }
 
 /// Refuses a request whose host is under no known domain, and evidently names a bucket. The first folder of its key would be taken for
-/// the bucket.
+/// the bucket. Only the buckets count that the client may read, so that the answer tells of no others.
 pub(crate) async fn check_path_style(
     gateway: &Gateway,
+    requester: &Requester,
     head: &Parts,
     address: &Address,
     query: &Query,
@@ -59,15 +62,17 @@ pub(crate) async fn check_path_style(
         return Ok(());
     }
     let record = gateway.unchecked_current_client(TIMEOUT).await?.record();
+    let may_read = |bucket: &str| requester.has_right(Need::Read(bucket));
     let is_in_host = |bucket: &str| name.strip_prefix(bucket).is_some_and(|it| it.starts_with('.'));
     // An endpoint may well be called after its bucket, as in `files.example.com/files/key`. It may have other buckets
     // too, so only what could change the wrong bucket is refused.
     let names_other = !head.method.is_safe()
         && !is_in_host(&address.bucket)
-        && record.buckets().any(|it| is_in_host(&it.name));
+        && record.buckets().any(|it| is_in_host(&it.name) && may_read(&it.name));
     // A new bucket with such a name would lock the endpoint's clients out of all other buckets.
     let is_creation = head.method == Method::PUT
         && address.key.is_empty()
+        && may_read(&address.bucket)
         && record.table(&address.bucket).is_none();
     let would_name_new = is_creation && is_in_host(&address.bucket);
     if !names_other && !would_name_new && !is_path_too_short(&head.method, address, query) {

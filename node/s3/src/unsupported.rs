@@ -6,9 +6,13 @@ use hyper::{HeaderMap, Method};
 use crate::address::Query;
 use crate::call::text_of;
 use crate::error::{Code, Error, excerpt};
+use crate::operation::Operation;
 
 /// The beginnings of such headers, what they ask for, and the values that ask for nothing.
-const HEADERS: [(&str, &str, &[&str]); 13] = [
+const HEADERS: [(&str, &str, &[&str]); 16] = [
+    ("x-amz-expected-bucket-owner", "owners of buckets: use roles", &["quoit"]),
+    ("x-amz-source-expected-bucket-owner", "owners of buckets: use roles", &["quoit"]),
+    ("x-amz-mfa", "multi-factor authentication: use roles", &[]),
     (
         "x-amz-server-side-encryption",
         "server-side encryption: encrypt the disks, or encrypt in the client",
@@ -53,6 +57,39 @@ pub(crate) fn check(headers: &HeaderMap, query: &Query) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Refuses the conditions that an operation would not evaluate.
+pub(crate) fn check_conditions(
+    operation: Operation,
+    head: &Parts,
+    headers: &HeaderMap,
+) -> Result<(), Error> {
+    use Operation::{
+        CompleteMultipartUpload, CopyObject, DeleteObject, GetObject, GetObjectAttributes,
+        HeadObject, PutObject, UploadPartCopy,
+    };
+    let reads_object = matches!(operation, GetObject | HeadObject | GetObjectAttributes);
+    let changes_object =
+        matches!(operation, PutObject | CopyObject | CompleteMultipartUpload | DeleteObject);
+    // A read that ignores the validators of a cache only sends more than was needed.
+    let is_kept = |name: &str| match name {
+        "if-match" => reads_object || changes_object,
+        "if-none-match" => head.method.is_safe() || changes_object,
+        "if-unmodified-since" => reads_object,
+        "if-modified-since" => head.method.is_safe(),
+        _ if name.starts_with("x-amz-copy-source-if-") => {
+            matches!(operation, CopyObject | UploadPartCopy)
+        }
+        _ => true,
+    };
+    let Some(name) = headers.keys().find(|name| !is_kept(name.as_str())) else { return Ok(()) };
+    Err(Code::NotImplemented.with(format!(
+        "{} cannot keep the condition {}. Use If-Match or If-None-Match with PutObject, CopyObject, CompleteMultipartUpload or \
+         DeleteObject.",
+        operation.name(),
+        excerpt(name.as_str())
+    )))
 }
 
 /// Refuses the upload of an HTML form.

@@ -25,7 +25,7 @@ pub(super) const POLICY_BYTES_MAX: usize = 20 << 10;
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Protections {
-    /// The key that the client has named for the encryption; empty if it has named none. Quoit does not use the key.
+    /// The key that the client has named for the encryption; empty if it has named none. Quoit does not use the key, so only a node for tests accepts one.
     #[serde(skip_serializing_if = "Option::is_none")]
     encryption_key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,6 +87,9 @@ impl Protections {
     pub(super) fn check(&self, node: DynamoDbSettings) -> Result<(), Error> {
         let kept = self.kept_by(node);
         refuse_if! {
+            kept.encryption_key.is_some() && kept.encryption_key != self.encryption_key =>
+                "Quoit cannot encrypt a table with a key of its own, so disabling this key would protect nothing: \
+                 leave out KMSMasterKeyId",
             kept.encryption_key != self.encryption_key =>
                 "Quoit does not encrypt its files itself: encrypt the disks of the nodes and set \
                  storage.disks_are_encrypted = true, or leave out SSESpecification",
@@ -101,8 +104,8 @@ impl Protections {
         if node.is_for_tests {
             return self.clone();
         }
-        let encryption_key = self.encryption_key.clone().filter(|_| node.has_encrypted_disks);
-        Self { encryption_key, policy: None }
+        let is_encrypted = self.encryption_key.is_some() && node.has_encrypted_disks;
+        Self { encryption_key: is_encrypted.then(String::new), policy: None }
     }
 
     /// AWS's `SSEDescription`; `None` for a table without an enabled `SSESpecification`.
@@ -201,4 +204,19 @@ fn no_policy() -> Error {
 
 fn revision_of(policy: &str) -> String {
     xxh3_64(policy.as_bytes()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn encrypted_disks_stand_for_encryption_but_not_for_a_key_of_the_client() {
+        let node = DynamoDbSettings { has_encrypted_disks: true, ..DynamoDbSettings::default() };
+        let with = |key: &str| Protections { encryption_key: Some(key.to_owned()), policy: None };
+        assert!(with("").check(node).is_ok());
+        let refusal = with("alias/own").check(node).expect_err("nothing uses the key");
+        assert!(refusal.message.contains("KMSMasterKeyId"));
+        assert_eq!(with("alias/own").kept_by(node), with(""));
+    }
 }

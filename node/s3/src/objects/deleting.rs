@@ -2,7 +2,7 @@
 
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::StatusCode;
-use quoit_client::objects::{Bucket, Condition, ObjectError};
+use quoit_client::objects::Condition;
 use quoit_gateway::objects::condition_of;
 
 use crate::address::check_key_length;
@@ -27,7 +27,7 @@ pub(crate) struct Doomed {
 }
 
 pub(crate) async fn delete(call: &Call<'_>) -> Outcome {
-    delete_one(call.writable().await?, call.key(), &condition_of(call.headers)).await?;
+    call.writable().await?.delete(call.key(), &condition_of(call.headers)).await?;
     Ok(Reply::empty(StatusCode::NO_CONTENT))
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn delete_many(call: &Call<'_>, payload: &mut Payload) -> Outco
     let (objects, is_quiet) = payload.document(call, (DELETION_ROOT, true), read_deletion).await?;
     let delete = async |object: &Doomed| {
         check_key_length(&object.key).and(check_version(object.version.as_deref()))?;
-        delete_one(bucket, &object.key, &object.condition).await
+        bucket.delete(&object.key, &object.condition).await.map(drop).map_err(Error::from)
     };
     let deletions = Vec::from_iter(objects.iter().map(|it| delete(it).boxed()));
     let outcomes: Vec<_> = stream::iter(deletions).buffered(AT_ONCE).collect().await;
@@ -67,12 +67,4 @@ pub(crate) fn read_deletion(root: &Element) -> Result<(Vec<Doomed>, bool), Error
         root.all("Object").map(read).collect::<Result<_, Error>>()?,
         root.value("Quiet")?.unwrap_or(false),
     ))
-}
-
-/// A key without an object is no error, also with a condition. So the repetition of a delete succeeds.
-async fn delete_one(bucket: &Bucket, key: &str, condition: &Condition) -> Result<(), Error> {
-    match bucket.delete(key, condition).await {
-        Ok(_) | Err(ObjectError::NoObject) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
 }

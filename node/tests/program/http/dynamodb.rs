@@ -17,6 +17,7 @@ mod sizes;
 mod statements;
 mod streams;
 mod tables;
+mod tenants;
 mod tools;
 mod transactions;
 

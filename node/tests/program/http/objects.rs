@@ -1,6 +1,7 @@
 //! Objects through the S3 endpoint and through `/v1/buckets`, and ordered tables. All checks share one cluster.
 
 mod clients;
+mod promises;
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -114,7 +115,9 @@ async fn objects_are_served_whole_and_bad_input_stores_nothing() {
     ordered_keys_are_listed_in_order(&nodes).await;
     a_repeated_creation_of_an_ordered_key_is_made_once(&nodes).await;
     the_nodes_complete_only_the_deletion_that_an_administrator_has_begun(&nodes).await;
+    promises::are_kept_or_refused(&s3).await;
     tokens_sign_and_their_roles_hold(&nodes).await;
+    promises::a_tenant_gets_the_same_answers_for_foreign_and_absent_buckets(&nodes).await;
     nodes.stop();
 }
 
