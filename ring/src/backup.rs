@@ -4,12 +4,15 @@
 //! (`quoit-backup`). The record is copied into every backup, so it holds no secret: keys, credentials and the address of the
 //! object store are settings of each node.
 
+mod lineage;
+
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::lineage::{Claim, LINEAGE_SINCE, Lineage, LineageChange};
 use crate::{ClusterRecord, Epoch, WallTime};
 
 /// The allowed time between two scheduled backups, in seconds: up to a year.
@@ -162,6 +165,9 @@ pub struct Schedule {
     pub since: BackupTime,
     /// The last backup that an operator has asked for. It is never at a multiple of the interval.
     pub requested: BackupTime,
+    /// Needs [`LINEAGE_SINCE`]. Clients get it only if they ask for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Box<Lineage>>,
 }
 
 /// A change of the schedule.
@@ -173,6 +179,8 @@ pub enum BackupChange {
     Request,
     /// Make and delete no more backups.
     Stop,
+    /// For nodes.
+    Lineage(LineageChange),
 }
 
 /// Why the schedule was not changed.
@@ -220,6 +228,7 @@ impl fmt::Display for BackupChange {
             }
             Self::Request => f.write_str("back up now"),
             Self::Stop => f.write_str("stop backups"),
+            Self::Lineage(change) => change.fmt(f),
         }
     }
 }
@@ -227,7 +236,17 @@ impl fmt::Display for BackupChange {
 impl ClusterRecord {
     /// The schedule of backups. A record as clients get it has none.
     pub fn backup_schedule(&self) -> Option<&Schedule> {
+        self.last_backup_schedule().filter(|_| !self.backup_lineage().is_stopped)
+    }
+
+    /// The schedule, also if it is stopped and stays only for its lineage.
+    pub fn last_backup_schedule(&self) -> Option<&Schedule> {
         self.extension.as_ref()?.backups.as_ref()
+    }
+
+    /// What tells this cluster from its clones.
+    pub fn backup_lineage(&self) -> &Lineage {
+        self.last_backup_schedule().and_then(|it| it.lineage.as_deref()).unwrap_or(Lineage::NONE)
     }
 
     /// The next version, with a change of the schedule. `now` is the corrected clock at the time of the request.
@@ -239,13 +258,24 @@ impl ClusterRecord {
         now: WallTime,
     ) -> Result<Self, ScheduleError> {
         let (now, present) = (BackupTime::of(now), self.backup_schedule());
-        let policy = match change {
-            BackupChange::Schedule(policy) => Some(policy),
-            BackupChange::Request => Some(&present.ok_or(ScheduleError::NoSchedule)?.policy),
-            BackupChange::Stop => None,
-        };
-        let schedule = policy.map(|policy| scheduled(policy, present, now)).transpose()?;
         let mut next = Self { epoch: Epoch(self.epoch.0 + 1), ..self.clone() };
+        let existing = || present.ok_or(ScheduleError::NoSchedule);
+        let last = self.last_backup_schedule();
+        let mut lineage = last.and_then(|it| it.lineage.clone());
+        let schedule = match change {
+            BackupChange::Schedule(policy) => Some(scheduled(policy, present, now)?),
+            BackupChange::Request => Some(scheduled(&existing()?.policy, present, now)?),
+            BackupChange::Stop => last.filter(|_| lineage.is_some()).cloned(),
+            BackupChange::Lineage(change) => {
+                next.require_version(LINEAGE_SINCE);
+                lineage.get_or_insert_default().apply(change, self);
+                Some(existing()?.clone())
+            }
+        };
+        if let Some(lineage) = &mut lineage {
+            lineage.is_stopped = *change == BackupChange::Stop;
+        }
+        let schedule = schedule.map(|schedule| Schedule { lineage, ..schedule });
         // A stop must not give the record its extension, which shuts out older programs.
         if schedule.is_some() || next.extension.is_some() {
             next.extension.get_or_insert_default().backups = schedule;
@@ -276,7 +306,7 @@ fn scheduled(
             && it.since <= now
     });
     let since = continued.map_or(now, |it| it.since);
-    Ok(Schedule { policy: policy.clone(), since, requested })
+    Ok(Schedule { policy: policy.clone(), since, requested, lineage: None })
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! Only nodes need the backup key and the credentials of the bucket: a node inspects the bucket for the operator. An
 //! inspection may take hours, so the client starts it with one request, and asks for its result with further ones.
 
-use quoit_ring::backup::{BackupChange, BackupTime, Destination, Schedule};
+use quoit_ring::backup::{BackupChange, BackupTime, Destination, LINEAGE_SINCE, Schedule};
 use quoit_ring::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -47,15 +47,17 @@ impl Describe for ChangeBackups {
     type Answer = Box<BackupAnswer>;
 
     fn facts(&self) -> Facts<'_> {
+        let is_of_node = matches!(*self.change, BackupChange::Lineage(_));
         Facts {
-            version_min: BACKUPS_SINCE,
+            version_min: if is_of_node { LINEAGE_SINCE } else { BACKUPS_SINCE },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.
             repeat: Repeat::Never,
             is_write: true,
             label: Some(Label::Status),
-            audit: Some("change_backups"),
+            // Nodes ask for such changes at each backup. They delete nothing.
+            audit: (!is_of_node).then_some("change_backups"),
         }
     }
 
@@ -84,11 +86,16 @@ impl Describe for AskBackups {
             BackupQuestion::Start(_, Inspection::Probe(_)) => Some("probe_bucket"),
             BackupQuestion::Start(_, Inspection::List | Inspection::ListFrom(_))
             | BackupQuestion::Progress
+            | BackupQuestion::Lineage
             | BackupQuestion::Result(_) => None,
         };
-        let lists_from = matches!(self.question, BackupQuestion::Start(_, Inspection::ListFrom(_)));
+        let version_min = match self.question {
+            BackupQuestion::Lineage => LINEAGE_SINCE,
+            BackupQuestion::Start(_, Inspection::ListFrom(_)) => LIST_FROM_SINCE,
+            _ => BACKUPS_SINCE,
+        };
         Facts {
-            version_min: if lists_from { LIST_FROM_SINCE } else { BACKUPS_SINCE },
+            version_min,
             target: Target::Node,
             needs: Needs::Other(if audit.is_some() { Need::Operate } else { Need::Observe }),
             repeat: Repeat::Never,
@@ -115,6 +122,8 @@ pub enum BackupQuestion {
     Start(u64, Inspection),
     /// Tell the result of the inspection with this number, if it has ended.
     Result(u64),
+    /// Give the schedule with its [lineage](Schedule::lineage), also if it is stopped.
+    Lineage,
 }
 
 /// What a node can find out about the bucket.

@@ -104,7 +104,7 @@ impl Client {
         node: NodeId,
         change: BackupChange,
     ) -> Result<BackupAnswer, MembersError> {
-        let ends_rule = !matches!(change, BackupChange::Request);
+        let ends_rule = !matches!(change, BackupChange::Request | BackupChange::Lineage(_));
         let request = ChangeBackups { change: Box::new(change), deadline_ms: 0 };
         let answer = *self.ask(Some(node), request).await.ok_or(MembersError::Closed)??;
         if ends_rule {

@@ -81,6 +81,8 @@ pub(crate) struct Step<'a> {
     pub(crate) keep_seconds: u64,
     /// Whether `keep_seconds` certainly still holds at this moment.
     pub(crate) is_in_force: &'a dyn Fn() -> bool,
+    /// Must succeed before anything in the series is changed. Returns the id of the claim that allows it.
+    pub(crate) claim: &'a dyn Fn() -> Result<Option<u64>, BackupError>,
 }
 
 impl Agent {
@@ -222,6 +224,8 @@ fn upload_part(
     meter: Meter<'_>,
 ) -> Result<(), BackupError> {
     let series = step.series;
+    // This comes first: the manifest below could be that of a clone.
+    let part = &Part { claim: (step.claim)()?, ..part.clone() };
     // The manifest may have arrived just before a crash. It is never replaced, because the backup may count on it.
     if series.times(part.node)?.contains(&part.time) {
         return Ok(());
@@ -324,6 +328,7 @@ impl NodeFolder<'_> {
 
     /// Returns whether the object is gone.
     fn delete(&mut self, folder: Folder, name: &str) -> Result<bool, BackupError> {
+        (self.step.claim)()?;
         self.failures.note(self.step.series.delete(self.node, folder, name))
     }
 
@@ -357,6 +362,7 @@ impl NodeFolder<'_> {
         stock: &Stock,
         meter: Meter<'_>,
     ) -> Result<(), BackupError> {
+        (self.step.claim)()?;
         let uploaded = self.step.series.put_file((self.node, object), file, path, meter);
         if let Err(BackupError::Snapshot(reason)) = &uploaded {
             tracing::warn!(target: log_target::BACKUPS, reason, "a damaged file is not uploaded");

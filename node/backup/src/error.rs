@@ -75,6 +75,9 @@ pub enum BackupError {
     /// A snapshot of this node cannot be made or read, or one of its files is damaged.
     #[error("{0}")]
     Snapshot(String),
+    /// The node cannot make sure that the series is its own cluster's, and not that of an original or a clone. Nothing was written.
+    #[error("the node cannot make sure that no copy of this cluster uses the same backups: {0}")]
+    Unclaimed(String),
     /// The operation was given up, because nobody waits for it any more.
     #[error("nobody waits for the result any more")]
     Abandoned,
@@ -89,6 +92,7 @@ impl BackupError {
                 | Self::Undelivered { .. }
                 | Self::Io { .. }
                 | Self::Snapshot(_)
+                | Self::Unclaimed(_)
                 | Self::Abandoned
         )
     }

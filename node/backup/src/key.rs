@@ -42,11 +42,13 @@ impl Protection {
     /// The name of the series of a cluster's backups under this key.
     ///
     /// Clusters that are made from the same certificates or secret have the same id, but each draws its own ring key. So a
-    /// new cluster never reuses or deletes the files of an earlier one.
+    /// new cluster never reuses or deletes the files of an earlier one. A clone has the ring key of its original, but another branch.
     pub(crate) fn series_of(&self, record: &ClusterRecord) -> String {
         let ring_key = [record.ring_key.0.to_be_bytes(), record.ring_key.1.to_be_bytes()].concat();
         let key: &[u8] = if let Self::Key(key) = self { key } else { &[] };
-        let hash = derive(key, &ring_key, &[b"quoit backup series"]);
+        let branch = record.backup_lineage().branch.to_be_bytes();
+        let branch = if branch == [0; 8] { &[][..] } else { &branch[..] };
+        let hash = derive(key, &ring_key, &[b"quoit backup series", branch]);
         format!("{}-{}", self.label(), Hex(&hash[..CLUSTER_BYTES]))
     }
 

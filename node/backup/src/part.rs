@@ -25,6 +25,9 @@ pub(crate) struct Part {
     /// The hold under which the part was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hold: Option<Epoch>,
+    /// The id of the claim under which the part was uploaded. Only [`Part::encode`] writes it.
+    #[serde(default, skip_serializing)]
+    pub(crate) claim: Option<u64>,
 }
 
 /// The data that a node did not trust, as groups of placements and of the virtual nodes in which these were distrusted.
@@ -35,7 +38,13 @@ pub(crate) struct Distrust(Vec<(BTreeSet<u8>, BTreeSet<VnodeIndex>)>);
 impl Part {
     /// MessagePack. The object around it has the version and the checksum.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("plain data always encodes into memory")
+        let Self { time, node, record, distrust, files, hold, claim } = self;
+        // Fields have no names, so `hold` cannot be left out before a claim.
+        let encoded = match claim {
+            Some(_) => rmp_serde::to_vec(&(time, node, record, distrust, files, hold, claim)),
+            None => rmp_serde::to_vec(self),
+        };
+        encoded.expect("plain data always encodes into memory")
     }
 
     /// `None` if the bytes are no manifest, or if the manifest names a file outside of its folder.

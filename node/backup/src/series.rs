@@ -4,6 +4,7 @@
 //! PREFIX/SERIES/n1/files/17-CHECKSUM            a table file, which several backups and shards may share
 //!                  manifests/20270101T060000Z   a part; uploaded after all its files, and deleted before them
 //!                  damaged/17-CHECKSUM          says that a verification has found this object damaged
+//!               claims/ID                       says which history of the cluster writes here (see `claims`)
 //! ```
 
 use std::collections::BTreeMap;
@@ -45,6 +46,8 @@ pub struct Series {
     protection: Protection,
     name: String,
     patience: Patience,
+    /// The last backup that counts as a part of the series. Later ones are those of a clone.
+    pub(crate) until: BackupTime,
 }
 
 impl Series {
@@ -59,6 +62,7 @@ impl Series {
             name: protection.series_of(record),
             protection,
             patience: Patience::default(),
+            until: BackupTime(u64::MAX),
         }
     }
 
@@ -101,7 +105,8 @@ impl Series {
         let mut all = Vec::new();
         for name in bucket.list("")?.folders.into_iter().filter(|name| label_in(name).is_some()) {
             let (bucket, protection) = (Arc::clone(bucket), protection.clone());
-            let series = Self { bucket, protection, name, patience: Patience::default() };
+            let (patience, until) = (Patience::default(), BackupTime(u64::MAX));
+            let series = Self { bucket, protection, name, patience, until };
             if series.has_parts()? {
                 all.push(series);
             }
@@ -158,7 +163,7 @@ impl Series {
     pub(crate) fn times(&self, node: NodeId) -> Result<Vec<BackupTime>, BackupError> {
         let names = self.list(node, Folder::Manifests)?.into_keys();
         let time = |name: String| parse_name(&name).ok().filter(|time| name_of(*time) == name);
-        Ok(names.filter_map(time).collect())
+        Ok(names.filter_map(time).filter(|time| *time <= self.until).collect())
     }
 
     /// The names and lengths of the objects in a folder.
@@ -194,6 +199,24 @@ impl Series {
         name: &str,
     ) -> Result<(), BackupError> {
         self.bucket.delete(&self.path(node, folder, name))
+    }
+
+    /// The ids of the claims in the series.
+    pub(crate) fn claims(&self) -> Result<Vec<u64>, BackupError> {
+        let names = self.entries(&format!("{}/claims", self.name))?.objects.into_keys();
+        Ok(names.filter_map(|name| u64::from_str_radix(&name, 16).ok()).collect())
+    }
+
+    pub(crate) fn put_claim(&self, id: u64) -> Result<(), BackupError> {
+        self.put(&self.path_of_claim(id), &[]).map(drop)
+    }
+
+    pub(crate) fn delete_claim(&self, id: u64) -> Result<(), BackupError> {
+        self.bucket.delete(&self.path_of_claim(id))
+    }
+
+    fn path_of_claim(&self, id: u64) -> String {
+        format!("{}/claims/{id:016x}", self.name)
     }
 
     /// Notes in the bucket that a file or a manifest is damaged.

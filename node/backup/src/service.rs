@@ -16,11 +16,12 @@ use quoit_protocol::backup::{
     BackupProgress, BackupQuestion,
 };
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::backup::{BackupPolicy, BackupTime};
+use quoit_ring::backup::{BackupPolicy, BackupTime, LineageChange};
 use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime};
 use quoit_storage_files::snapshot::{SnapshotName, Snapshots};
 use quoit_storage_files::tables::HeldTables;
 
+use crate::claims::Cluster;
 use crate::log_target;
 use crate::settings::BackupSettings;
 use crate::spool::SnapshotSpool;
@@ -28,6 +29,8 @@ use inspections::Inspections;
 
 /// The niceness of the threads that transfer objects. Requests of clients come first.
 const NICENESS: i32 = 10;
+/// How long the record with a decided change may take from the node's core to this service.
+const FOLLOWING_MAX: Duration = Duration::from_secs(5);
 
 /// What backups need from their node. Errors are texts for people.
 pub trait Host: Send + Sync {
@@ -51,6 +54,12 @@ pub trait Host: Send + Sync {
         id: u64,
     ) -> Result<Duration, String>;
 
+    /// Has the cluster decide a change. Returns the epoch of the record that has it.
+    ///
+    /// # Errors
+    /// Why the change was not made, or why that is unknown.
+    fn change_lineage(&self, change: LineageChange) -> Result<Epoch, String>;
+
     /// Takes hold of the present table files of each shard.
     fn hold_tables(&self) -> Vec<HeldTables>;
 
@@ -71,7 +80,7 @@ struct Shared {
     directory: PathBuf,
     started: Instant,
     state: Mutex<State>,
-    /// Signals each change of `State::changes`.
+    /// Signals each change of `State::changes`, and each record.
     changed: Condvar,
     uploaded_bytes: AtomicU64,
 }
@@ -88,6 +97,8 @@ struct State {
     /// See [`BackupProgress`].
     requested: Option<BackupTime>,
     pending: Vec<BackupTime>,
+    /// The part that is being made. Its flush may take long.
+    making: Option<BackupTime>,
     /// Why the last part could not be made, or was lost before its upload.
     part_problem: Option<String>,
     /// Why the last step in the bucket has failed.
@@ -141,6 +152,8 @@ impl BackupService {
             self.0.start_threads();
         } else if former.is_some_and(|it| it.backup_schedule() != record.backup_schedule()) {
             self.0.change(|_| {});
+        } else {
+            self.0.changed.notify_all();
         }
     }
 
@@ -194,7 +207,7 @@ impl BackupService {
         answer: &mut BackupAnswer,
     ) {
         answer.inspected = match question {
-            BackupQuestion::Progress => None,
+            BackupQuestion::Progress | BackupQuestion::Lineage => None,
             BackupQuestion::Start(number, inspection) => {
                 inspections::start(&self.0, number, inspection, record).err().map(Err)
             }
@@ -203,7 +216,7 @@ impl BackupService {
         let state = self.0.state();
         answer.progress = BackupProgress {
             requested: state.requested,
-            pending: state.pending.clone(),
+            pending: state.pending.iter().copied().chain(state.making).collect(),
             uploaded_bytes: self.0.uploaded_bytes.load(Ordering::Relaxed),
             problem: state.problem().filter(|_| !state.is_retrying).cloned(),
         };
@@ -268,6 +281,25 @@ impl Shared {
         if let Err(why) = started {
             self.state().part_problem = Some(why);
         }
+    }
+}
+
+impl Cluster for Shared {
+    fn record_when(
+        &self,
+        is_awaited: &dyn Fn(&ClusterRecord) -> bool,
+        limit: Duration,
+    ) -> Arc<ClusterRecord> {
+        let waits = |state: &mut State| !state.record.as_deref().is_some_and(is_awaited);
+        let waited = self.changed.wait_timeout_while(self.state(), limit, waits);
+        let record = waited.unwrap_or_else(PoisonError::into_inner).0.record.clone();
+        record.expect("the threads start with a record")
+    }
+
+    fn change(&self, change: LineageChange) -> Result<(), String> {
+        let epoch = self.host.change_lineage(change)?;
+        self.record_when(&|record| record.epoch >= epoch, FOLLOWING_MAX);
+        Ok(())
     }
 }
 

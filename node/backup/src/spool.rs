@@ -102,6 +102,7 @@ impl Spool for SnapshotSpool {
             record: manifest.record,
             files: manifest.files.into_iter().chain([own]).collect(),
             hold: manifest.hold,
+            claim: None,
         };
         Ok((part, folder))
     }
@@ -163,7 +164,8 @@ fn failed(error: &dyn std::error::Error) -> BackupError {
 
 #[cfg(test)]
 mod tests {
-    use quoit_ring::WallTime;
+    use quoit_ring::backup::LineageChange;
+    use quoit_ring::{Epoch, WallTime};
     use quoit_storage_files::tables::HeldTables;
 
     use super::*;
@@ -182,6 +184,10 @@ mod tests {
 
         fn snapshot(&self, _: &Snapshots, _: SnapshotName, _: u64) -> Result<Duration, String> {
             Err("there is no store".to_owned())
+        }
+
+        fn change_lineage(&self, _: LineageChange) -> Result<Epoch, String> {
+            Err("there is no cluster".to_owned())
         }
 
         fn hold_tables(&self) -> Vec<HeldTables> {

@@ -1,6 +1,7 @@
 //! Nodes that back up to a bucket in memory: scripted cases here and in `outages`, and seeded runs with random faults in `runs`.
 
 mod bucket;
+mod clones;
 mod outages;
 mod runs;
 mod shards;

@@ -1,23 +1,28 @@
 //! Connects the backups to the server. The two packages do not know each other.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use quoit_backup::{BackupService, Host};
+use quoit_gateway::GatewayIdentity;
 use quoit_protocol::backup::{BackupAnswer, BackupQuestion};
 use quoit_protocol::status::NodeStatus;
-use quoit_ring::{ClusterRecord, Epoch, WallTime, with_sources};
+use quoit_ring::backup::{BackupChange, LineageChange};
+use quoit_ring::{ClusterRecord, Epoch, NodeId, WallTime, with_sources};
 use quoit_server::clock::Clock;
 use quoit_server::event_loop::Backups;
 use quoit_server::snapshots::SnapshotService;
 use quoit_storage_files::snapshot::{SnapshotName, Snapshots};
 use quoit_storage_files::tables::HeldTables;
+use tokio::runtime::Handle;
 
 use crate::config::Config;
 
 /// The folder of the parts that wait for their upload, in the data directory.
 pub(super) const FOLDER: &str = "backups";
+/// Deadline of a change of the cluster record, with its connection.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The backups of the node with this configuration. `home` is the first data directory that works.
 pub(super) fn service(
@@ -25,19 +30,25 @@ pub(super) fn service(
     home: &Path,
     snapshots: SnapshotService,
     clock: Clock,
+    gateway: GatewayIdentity,
 ) -> BackupService {
     // The node serves nevertheless. Each step of the backups reads the files again, and reports its failure.
     if let Err(error) = config.backup.check_files() {
         tracing::warn!(reason = with_sources(&error), "backups will fail until this is corrected");
     }
-    let (directory, host) = (home.join(FOLDER), Server { snapshots, clock });
-    BackupService::new(config.node.id, &directory, config.backup.clone(), Arc::new(host))
+    let node = config.node.id;
+    let host = Server { node, snapshots, clock, gateway, runtime: Handle::current() };
+    BackupService::new(node, &home.join(FOLDER), config.backup.clone(), Arc::new(host))
 }
 
 /// The server, as the backups see it.
 struct Server {
+    node: NodeId,
     snapshots: SnapshotService,
     clock: Clock,
+    /// Connects a client with the node's certificate.
+    gateway: GatewayIdentity,
+    runtime: Handle,
 }
 
 impl Host for Server {
@@ -56,6 +67,20 @@ impl Host for Server {
         id: u64,
     ) -> Result<Duration, String> {
         self.snapshots.make_in(snapshots, name, id)
+    }
+
+    fn change_lineage(&self, change: LineageChange) -> Result<Epoch, String> {
+        let (gateway, node) = (self.gateway.clone(), self.node);
+        let change = async move {
+            let client = gateway.connect().await;
+            let answer = client.change_backups(node, BackupChange::Lineage(change)).await;
+            answer.map(|it| it.epoch).map_err(|error| error.to_string())
+        };
+        let (sender, result) = mpsc::channel();
+        let task = self.runtime.spawn(async move { drop(sender.send(change.await)) });
+        let result = result.recv_timeout(CHANGE_TIMEOUT);
+        task.abort();
+        result.map_err(|_| "no majority of the voters has answered in time")?
     }
 
     fn report_damage(&self, _name: &str, checksum: &str) {

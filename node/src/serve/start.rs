@@ -207,7 +207,8 @@ impl<'a> Start<'a> {
         let disks = DiskService::new(own, (directories, count), all, snapshots.clone(), split);
         let (disk_questions, questions) = mpsc::channel(DISK_QUESTIONS_MAX);
         tokio::spawn(disks.clone().answer_all(questions, answered));
-        let backups = backups::service(config, &home, snapshots.clone(), clock.clone());
+        let backups =
+            backups::service(config, &home, snapshots.clone(), clock.clone(), self.gateway.clone());
         let services = Services {
             directories: running_directories,
             transports,

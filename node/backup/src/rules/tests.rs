@@ -9,7 +9,8 @@ use crate::part::Distrust;
 fn a_part_is_due_once_and_only_on_time() {
     let destination = "s3://bucket".parse().expect("a destination");
     let policy = BackupPolicy { destination, interval_seconds: 100, keep_seconds: 1 };
-    let schedule = Schedule { policy, since: BackupTime(105), requested: BackupTime(211) };
+    let schedule =
+        Schedule { policy, since: BackupTime(105), requested: BackupTime(211), lineage: None };
     let due = |started, times: &[u64]| {
         let mut timetable = Timetable::new(BackupTime(started));
         let due = times.iter().map(|now| timetable.due(&schedule, BackupTime(*now)));
@@ -37,6 +38,7 @@ fn choice(parts: &[(u64, &ClusterRecord)]) -> (Vec<u64>, bool) {
 fn choice_under(parts: &[(u64, &ClusterRecord)], holds: &[u64]) -> (Vec<u64>, bool) {
     let part = |(at, (node, record)): (usize, &(u64, &ClusterRecord))| Part {
         hold: holds.get(at).copied().map(Epoch),
+        claim: None,
         time: BackupTime(1),
         node: NodeId(*node),
         record: (*record).clone(),

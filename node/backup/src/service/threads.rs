@@ -1,20 +1,25 @@
 //! The two threads of a node's backups. They decide nothing: they give the rules and the agent the time, and report results.
 
+use std::cell::{Cell, RefCell};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quoit_protocol::Backoff;
 use quoit_ring::backup::{BackupTime, Destination, Schedule};
 use quoit_ring::{ClusterRecord, WallTime, with_sources};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RateLimit, Shared, State, lower_priority};
 use crate::agent::{Agent, Spool, Step, make_room};
+use crate::claims::{self, Claimant};
 use crate::error::BackupError;
 use crate::log_target;
 use crate::name::name_of;
 use crate::rules::Timetable;
 use crate::series::Series;
 use crate::settings::BackupSettings;
+use crate::site;
 
 /// How long a part may take while owners change. A former owner deletes its data after 15 s, so a slower part could lack data
 /// that its record promises.
@@ -51,6 +56,7 @@ pub(super) fn make_parts(shared: &Shared) {
 }
 
 fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
+    shared.state().making = Some(time);
     let made = shared.spool.make(time, |took| {
         let present = shared.state().record.clone();
         let has_moved = present.is_some_and(|it| it.configurations != record.configurations);
@@ -65,7 +71,7 @@ fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
         format!("the part of {} cannot be made: {}", name_of(time), with_sources(&error))
     });
     shared.change(|state| {
-        state.is_retrying = problem.is_none();
+        (state.making, state.is_retrying) = (None, problem.is_none());
         state.pending.extend(problem.is_none().then_some(time));
         note(state, problem, |state| &mut state.part_problem);
     });
@@ -74,7 +80,10 @@ fn make_part(shared: &Shared, time: BackupTime, record: &ClusterRecord) {
 /// Uploads the parts, and tends the bucket.
 pub(super) fn upload(shared: &Shared) {
     lower_priority();
-    let mut uploader = Uploader { shared, agent: Agent::new(shared.node), place: None };
+    let site = site::of(shared.directory.parent().unwrap_or(&shared.directory), Path::new("/"));
+    let claimant = RefCell::new(Claimant::new(shared.node, site, 0, 0));
+    let agent = Agent::new(shared.node);
+    let mut uploader = Uploader { shared, agent, place: None, site, claimant, branch: None };
     let mut pauses = PAUSES;
     let mut has_failed = false;
     loop {
@@ -116,6 +125,12 @@ struct Uploader<'a> {
     agent: Agent,
     /// The destination and the series in which the agent works.
     place: Option<(Destination, String)>,
+    /// The fingerprint of the node's data directory.
+    site: u64,
+    /// For the series of `place`.
+    claimant: RefCell<Claimant>,
+    /// The branch in the last step.
+    branch: Option<u64>,
 }
 
 impl Uploader<'_> {
@@ -125,6 +140,15 @@ impl Uploader<'_> {
         schedule: &Schedule,
         settings: &BackupSettings,
     ) -> Result<(), BackupError> {
+        // Not only before an upload: each moved member must be confirmed before the next one moves. A claim reports a failure.
+        let _ = claims::announce(self.shared, self.shared.node, self.site);
+        let branch = record.backup_lineage().branch;
+        if self.branch.replace(branch).is_some_and(|former| former != branch) {
+            tracing::warn!(
+                target: log_target::BACKUPS,
+                "this cluster is a copy, or a copy of it uses its series of backups: it begins a new series, and deletes nothing in the former one"
+            );
+        }
         self.show_pending();
         let result = self.work(record, schedule, settings);
         // Also after a failure: a node that cannot reach the bucket knows of no backup, and must raise the alert.
@@ -163,7 +187,24 @@ impl Uploader<'_> {
         shared.state().key_id = Some(protection.id());
         let series = Series::of_cluster(settings.bucket(&policy.destination)?, protection, record);
         let place = Some((policy.destination.clone(), series.name().to_owned()));
+        let branch = record.backup_lineage().branch;
+        let is_new_place = self.place != place;
+        if is_new_place {
+            let hash = xxh3_64(format!("{}/{}", policy.destination, series.name()).as_bytes());
+            self.claimant.replace(Claimant::new(shared.node, self.site, hash, branch));
+        }
+        let (claimant, claimed) = (&self.claimant, Cell::new(None));
+        let claim = || {
+            if let Some(id) = claimed.get() {
+                return Ok(id);
+            }
+            let backup = shared.state().pending.first().copied();
+            let id = claimant.borrow_mut().claim(&series, shared, backup)?;
+            claimed.set(Some(id));
+            Ok(id)
+        };
         let step = Step {
+            claim: &claim,
             series: &series,
             spool: &shared.spool,
             record,
@@ -184,13 +225,15 @@ impl Uploader<'_> {
             if sent_bytes > WORKING_BYTES {
                 state.bucket_problem = None;
             }
-            if state.has_policy(policy) && state.settings == *settings {
+            let has_branch =
+                state.record.as_ref().is_some_and(|it| it.backup_lineage().branch == branch);
+            if has_branch && state.has_policy(policy) && state.settings == *settings {
                 Ok(())
             } else {
                 Err(BackupError::Abandoned)
             }
         };
-        if self.place != place {
+        if is_new_place {
             (self.agent, self.place) = (Agent::new(shared.node), place);
             // The status needs the newest backup before a long upload. A failure comes again below.
             if self.agent.tend(step, shared.now(), &mut meter).is_ok() {

@@ -135,6 +135,7 @@ fn back_up(world: &mut World, spool: &SnapshotSpool) -> Part {
     let (time, series) = (world.back_up(), world.series());
     spool.make(time, |_| Ok(())).unwrap();
     let step = Step {
+        claim: &|| Ok(None),
         series: &series,
         spool,
         record: &world.record,

@@ -288,8 +288,15 @@ impl World {
             let tables = node.files.iter().map(|(file, _)| file.clone());
             let files = tables.chain([part_file("current", "always the same")]).collect();
             let distrust = Distrust::new(node.record.vnodes, |_, _| !node.is_refilling);
-            let part =
-                Part { time, node: id, record: node.record.clone(), distrust, files, hold: None };
+            let part = Part {
+                time,
+                node: id,
+                record: node.record.clone(),
+                distrust,
+                files,
+                hold: None,
+                claim: None,
+            };
             let mut pending = node.pending.borrow_mut();
             pending.entry(time).or_insert((part, folder));
             if let Some(time) = surplus(&Vec::from_iter(pending.keys().copied()), BackupTime(0)) {
@@ -300,14 +307,25 @@ impl World {
 
     /// Lets a node take one step in the bucket. Failures are the point of these tests, so they are ignored.
     pub(super) fn work(&mut self, id: NodeId) {
-        let (series, now) = (self.series(), self.now);
+        self.work_under(id, &self.series(), &|| Ok(None));
+    }
+
+    /// The same in a series that `claim` guards.
+    pub(super) fn work_under(
+        &mut self,
+        id: NodeId,
+        series: &Series,
+        claim: &dyn Fn() -> Result<Option<u64>, BackupError>,
+    ) {
+        let now = self.now;
         let node = self.node(id);
         if node.is_stopped {
             return;
         }
         let mut agent = node.agent.take().unwrap_or_else(|| Agent::new(id));
         let step = Step {
-            series: &series,
+            series,
+            claim,
             spool: node,
             record: &node.record,
             keep_seconds: KEEP_SECONDS,

@@ -3,7 +3,7 @@
 
 use quoit_protocol::backup::{BackupAnswer, BackupProgress, BackupQuestion, ChangeBackups};
 use quoit_ring::ClusterRecord;
-use quoit_ring::backup::BackupChange;
+use quoit_ring::backup::{BackupChange, LINEAGE_SINCE, Schedule};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
@@ -18,7 +18,10 @@ impl NodeCore {
         question: BackupQuestion,
         effects: &mut Effects,
     ) {
-        let answer = self.backup_answer();
+        let mut answer = self.backup_answer();
+        if question == BackupQuestion::Lineage {
+            answer.schedule = self.record().and_then(ClusterRecord::last_backup_schedule).cloned();
+        }
         effects.push(Effect::Backups { connection, request, question, answer });
     }
 
@@ -29,9 +32,16 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if matches!(*ask.change, BackupChange::Schedule(_))
-            && let Some(failure) = self.extension_refusal("a schedule of backups", "schedule")
-        {
+        let refusal = match *ask.change {
+            BackupChange::Schedule(_) => {
+                self.extension_refusal("a schedule of backups", "schedule")
+            }
+            BackupChange::Lineage(_) => {
+                self.feature_refusal(LINEAGE_SINCE, "claims of backups", "claim")
+            }
+            BackupChange::Request | BackupChange::Stop => None,
+        };
+        if let Some(failure) = refusal {
             return self.refuse_client(from, failure, now, effects);
         }
         let change = OperatorChange::of_backups(ask.change, self.corrected_wall(now));
@@ -48,10 +58,11 @@ impl NodeCore {
     }
 
     fn backup_answer(&self) -> Box<BackupAnswer> {
+        let schedule = self.record().and_then(ClusterRecord::backup_schedule);
         Box::new(BackupAnswer {
             node: self.cluster.config.node,
             epoch: self.epoch(),
-            schedule: self.record().and_then(ClusterRecord::backup_schedule).cloned(),
+            schedule: schedule.map(|it| Schedule { lineage: None, ..it.clone() }),
             progress: BackupProgress::default(),
             inspected: None,
         })
