@@ -9,7 +9,7 @@ use serde_json::json;
 use super::description::describe_deleted;
 use super::{Catalog, audited, not_found};
 use crate::context::Context;
-use crate::error::{Error, refuse_if};
+use crate::error::{Error, Kind, refuse_if};
 use crate::model::structure;
 use crate::operation::{Operation, Request};
 use crate::reply::Reply;
@@ -17,6 +17,8 @@ use crate::table_name::TableName;
 
 /// Number of calls that [`Deletions`] remembers.
 const DELETIONS_MAX: usize = 1024;
+/// How long after its first attempt an SDK may repeat a call, in milliseconds.
+const REPETITION_MS_MAX: u64 = 35 * 60_000;
 
 structure! {
     pub(crate) struct DeleteTable {
@@ -65,6 +67,14 @@ impl Deletion {
             table.settings.is_protected =>
                 "Resource cannot be deleted as it is currently protected against deletion. Disable deletion \
                  protection first.",
+        }
+        let is_young = context.now().0.saturating_sub(table.settings.created_ms) < REPETITION_MS_MAX;
+        if is_repeated && earlier.is_none() && is_young {
+            let message = format!(
+                "Attempt to change a resource which is still in use: an earlier attempt of this call may have deleted a \
+                 table {name}, and the present one is new. To delete it, call DeleteTable again"
+            );
+            return Err(Error::new(Kind::ResourceInUse, message));
         }
         if let Some(attempt) = context.attempt {
             deletions.note(attempt.call, table.id);

@@ -107,5 +107,7 @@ pub(super) async fn that_change_tables_succeed_once(sdk: &Sdk<'_>) {
 
     sdk.done("CreateTable", create).await;
     assert_eq!(attempt(sdk, 0, ("delete", 5), "DeleteTable", &name).await.status, 200);
+    let elsewhere = attempt(sdk, 1, ("delete", 6), "DeleteTable", &name).await;
+    assert_begins(&error_of(&elsewhere), "ResourceInUseException");
     sdk.done("DescribeTable", name).await;
 }
