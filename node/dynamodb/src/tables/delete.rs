@@ -68,7 +68,8 @@ impl Deletion {
                 "Resource cannot be deleted as it is currently protected against deletion. Disable deletion \
                  protection first.",
         }
-        let is_young = context.now().0.saturating_sub(table.settings.created_ms) < REPETITION_MS_MAX;
+        let is_young =
+            context.now().0.saturating_sub(table.settings.created_ms) < REPETITION_MS_MAX;
         if is_repeated && earlier.is_none() && is_young {
             let message = format!(
                 "Attempt to change a resource which is still in use: an earlier attempt of this call may have deleted a \
