@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quoit_ring::backup::LineageChange;
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, HybridTime, Placement, ShardCount, ShardId, TableId, Token,
-    WallTime,
+    ClusterRecord, ConflictPolicy, Epoch, HybridTime, Placement, ShardCount, ShardId, TableId,
+    Token, WallTime,
 };
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{self, Change, Mutation, Opened, StoreOptions, Stream};
@@ -66,6 +67,10 @@ impl RealNode {
 }
 
 impl Host for RealNode {
+    fn change_lineage(&self, _: LineageChange) -> Result<Epoch, String> {
+        Err("there is no cluster".to_owned())
+    }
+
     fn now(&self) -> WallTime {
         WallTime(0)
     }
@@ -207,6 +212,10 @@ fn backups_across_a_split_upload_each_file_once_and_delete_only_what_has_expired
 struct FullNode(Arc<RealNode>);
 
 impl Host for FullNode {
+    fn change_lineage(&self, _: LineageChange) -> Result<Epoch, String> {
+        Err("there is no cluster".to_owned())
+    }
+
     fn now(&self) -> WallTime {
         self.0.now()
     }
