@@ -83,6 +83,10 @@ impl BucketOptions {
 
     /// The series at a destination that fit the key and `--series`; at least one. Blocks.
     pub(super) fn series(&self, destination: &Destination) -> Result<Vec<Series>, CommandError> {
+        Series::find(&self.settings()?, destination, self.series.as_deref()).map_err(failure)
+    }
+
+    fn settings(&self) -> Result<BackupSettings, CommandError> {
         let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
         let endpoint = given(&self.endpoint).map(|text| text.parse()).transpose();
         let endpoint =
@@ -90,7 +94,7 @@ impl BucketOptions {
         // A file comes before the cloud, unless only a variable names the file, and the command line asks for the cloud.
         let is_typed = |option: &str| self.typed.0.iter().any(|it| it == option);
         let is_file_overruled = is_typed("--cloud-credentials") && !is_typed("--credentials-file");
-        let settings = BackupSettings {
+        Ok(BackupSettings {
             key_file: self.key_file.clone(),
             encrypt: self.key_file.is_some(),
             endpoint,
@@ -99,8 +103,7 @@ impl BucketOptions {
             credentials_file: self.credentials_file.clone().filter(|_| !is_file_overruled),
             cloud_credentials: self.cloud_credentials,
             ..BackupSettings::default()
-        };
-        Series::find(&settings, destination, self.series.as_deref()).map_err(failure)
+        })
     }
 
     /// The only series that fits. The newest one need not be the right one: a new, empty cluster may have made it.
@@ -146,4 +149,23 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T, CommandError> {
     let ended = tokio::task::spawn_blocking(work).await;
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_option_for_the_cloud_overrules_a_file_in_a_variable() {
+        let file_with = |line: &str| {
+            let command = BucketOptions::augment_args(Command::new("list"));
+            let matches = command.get_matches_from(line.split(' '));
+            let mut options = BucketOptions::from_arg_matches(&matches).unwrap();
+            options.credentials_file.get_or_insert("of-variable".into());
+            options.settings().unwrap().credentials_file
+        };
+        assert_eq!(file_with("list"), Some("of-variable".into()));
+        assert_eq!(file_with("list --cloud-credentials"), None);
+        assert_eq!(file_with("list --cloud-credentials --credentials-file f"), Some("f".into()));
+    }
 }

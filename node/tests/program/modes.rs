@@ -58,7 +58,7 @@ fn nodes_can_read_the_certificates_that_are_made_for_them() {
                 .arg(directory.join("new/shop")),
         );
         succeeds(
-            ca().args(["revoke", "--dir"])
+            ca().args(["revoke", "--file-only", "--dir"])
                 .arg(directory.join("authority"))
                 .arg(directory.join("new/shop/client.pem")),
         );

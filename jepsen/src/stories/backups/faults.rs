@@ -143,8 +143,10 @@ impl Faults<'_> {
     async fn damage_value(&self, nodes: &[usize], value: &[u8]) -> Result<(), ClusterError> {
         eventually(async || {
             // A snapshot brings the value from memory into a file. If it fails, the value is not found.
-            for verb in ["create", "delete"] {
-                let _ = self.cluster.operate(&["snapshot", verb, "flush"], COMMAND_TIMEOUT).await;
+            for command in
+                [&["snapshot", "create", "flush"][..], &["snapshot", "delete", "flush", "--yes"]]
+            {
+                let _ = self.cluster.operate(command, COMMAND_TIMEOUT).await;
             }
             for at in nodes {
                 if disk::damage_value(&self.cluster.nodes[*at].data(), value)? {

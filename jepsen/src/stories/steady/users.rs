@@ -86,7 +86,7 @@ impl Users {
         .await?;
         users.dynamodb.take_counts();
         let commands: [&[&str]; 5] = [
-            &["tables", "alter", ORDERS, "--feed", "on", "--retention", "1h"],
+            &["tables", "alter", ORDERS, "--feed", "on", "--retention", "1h", "--yes"],
             &["tables", "create", SESSIONS, "--policy", "latest"],
             &["tables", "create", CARTS, "--policy", "siblings"],
             &["tables", "create", ACCOUNTS, "--policy", "register"],

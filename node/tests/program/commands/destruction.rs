@@ -5,7 +5,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use quoit_client::TableChangeError;
-use quoit_sandbox::{Up, describe, has_programs};
+use quoit_sandbox::{Up, describe, has_programs, succeeds};
 
 use super::{on_terminal, words};
 use crate::{cluster, shared_cluster};
@@ -121,6 +121,36 @@ fn the_nodes_refuse_to_drop_a_protected_table() {
 
     up.run(&words("tables create plain"));
     up.fails(&words("tables alter plain --deletion-protection on"), 2, "has no schema");
+}
+
+#[test]
+fn commands_and_the_dynamodb_api_share_the_protection() {
+    if !has_programs("deletion protection by the DynamoDB API", &["curl"]) {
+        return;
+    }
+    let up = cluster().nodes(1).start();
+    let call = |operation: &str, more: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(words("-sS --noproxy * --aws-sigv4 aws:amz:local:dynamodb --user any:any"));
+        curl.args(["-H", &format!("X-Amz-Target: DynamoDB_20120810.{operation}")]);
+        curl.args(["-H", "Content-Type: application/x-amz-json-1.0"]);
+        curl.args(["-d", &format!(r#"{{"TableName": "guarded"{more}}}"#)]);
+        succeeds(curl.arg(format!("http://{}", up.http_address(0))))
+    };
+    up.run(&words("tables create guarded --key id:S"));
+    call(
+        "UpdateTable",
+        r#", "DeletionProtectionEnabled": true, "TableClass": "STANDARD_INFREQUENT_ACCESS""#,
+    );
+    up.fails(&words("tables drop guarded --yes"), 2, "has deletion protection");
+
+    up.run(&words("tables alter guarded --deletion-protection off"));
+    let described = call("DescribeTable", "");
+    assert!(described.contains(r#""DeletionProtectionEnabled":false"#), "{described}");
+    assert!(described.contains("STANDARD_INFREQUENT_ACCESS"), "{described}");
+
+    up.run(&words("tables alter guarded --deletion-protection on"));
+    assert!(call("DeleteTable", "").contains("protected against deletion"));
 }
 
 fn has_table(up: &Up, name: &str) -> bool {
