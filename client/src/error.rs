@@ -430,8 +430,8 @@ pub enum TableError {
         /// The existing tables.
         known: Vec<String>,
     },
-    /// The cluster record, which lists the tables, could not be read.
-    #[error("the list of tables could not be read")]
+    /// The cluster record, which lists the tables, could not be read, or the client has no role for a table with this name.
+    #[error("the table could not be looked up")]
     Record(#[source] ReadError),
 }
 

@@ -28,6 +28,7 @@
 mod error;
 mod writer;
 
+use std::borrow::Cow;
 use std::ops::{Bound, Deref, RangeBounds};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -186,9 +187,7 @@ impl Bucket {
     /// The handle for the bucket that has this one's name, as far as the client knows. A transfer stays in the bucket where it began.
     fn present(&self) -> &Self {
         let mut bucket = self;
-        while bucket.successor.get().is_some()
-            || bucket.table.present_id() != bucket.table.definition.id
-        {
+        while bucket.successor.get().is_some() || matches!(bucket.table.present(), Cow::Owned(_)) {
             bucket = bucket.successor.get_or_init(|| {
                 let next =
                     Self::try_from(bucket.table.clone()).expect("a successor has the same kind");

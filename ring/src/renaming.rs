@@ -19,6 +19,9 @@ use crate::{
 /// The oldest protocol, and the oldest version of the cluster record, in which names move and dropped tables are kept.
 pub const RENAMING_SINCE: u16 = 9;
 
+/// Maximum number of former names under which running clients still find a table.
+const FORMER_NAMES_MAX: usize = 8;
+
 /// Gives a name to a table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -147,6 +150,7 @@ impl ClusterRecord {
             tracking: None,
             decisions: None,
             restore: None,
+            former_names: Vec::new(),
             quota: Quota::default(),
             ..table.clone()
         };
@@ -161,20 +165,24 @@ impl ClusterRecord {
         }
     }
 
-    /// The table that a client means by a definition from an earlier record: the one that has its name, or else the same table under
-    /// a new name, or the one that has replaced it there. A table of another kind or policy is never meant.
+    /// The table that a client means by a definition from an earlier record: the one that has its name, or else the one that has had
+    /// it last. A table of another kind or policy is never meant.
     pub fn successor_of(&self, meant: &Table) -> Option<&Table> {
-        let same = self.table_by_id(meant.id);
-        if same.is_some_and(|same| same.name == meant.name) {
-            return same;
+        if let Some(same) = self.table_by_id(meant.id).filter(|same| same.name == meant.name) {
+            return Some(same);
         }
         let is_alike = |other: &&Table| {
             let shape = |it: &Table| (it.kind(), it.options.policy);
             let keys = |it: &Table| it.schema.as_ref().map(|schema| schema.keys.clone());
             shape(other) == shape(meant) && keys(other) == keys(meant)
         };
-        let replacement = || self.visible_tables().find(|it| it.predecessor == Some(meant.id));
-        self.table(&meant.name).or(same).or_else(replacement).filter(is_alike)
+        let renamed = || self.visible_tables().find(|it| it.former_names.contains(&meant.name));
+        self.table(&meant.name).or_else(renamed).filter(is_alike)
+    }
+
+    /// Notes that a table takes this name. No client means a renamed table by it again, also after the new one is dropped.
+    pub fn take_name(&mut self, name: &str) {
+        self.tables.iter_mut().for_each(|table| table.former_names.retain(|former| former != name));
     }
 
     fn give_name(
@@ -184,9 +192,11 @@ impl ClusterRecord {
         replaces: Option<TableId>,
         now: WallTime,
     ) -> Result<Self, RenamingError> {
+        let mut former_names = Vec::new();
         if let Some(replaced) = replaces.and_then(|id| self.table_by_id(id)).cloned() {
             self.keep_quota(&replaced);
             self = self.dropping(&replaced, now)?;
+            former_names = replaced.former_names;
         }
         let name = TableSchema::table_name(full_name);
         let quota = self.inherit_quota(&name);
@@ -197,8 +207,12 @@ impl ClusterRecord {
             table.quota = quota;
         }
         table.schema = table.schema.as_deref().map(|it| Arc::new(renamed_schema(it, full_name)));
-        table.name = name;
+        former_names.append(&mut table.former_names);
+        former_names.push(std::mem::replace(&mut table.name, name.clone()));
+        table.former_names =
+            former_names.split_off(former_names.len().saturating_sub(FORMER_NAMES_MAX));
         table.predecessor = replaces.or(table.predecessor);
+        self.take_name(&name);
         self.require_version(RENAMING_SINCE);
         self.renew_hidden_tables();
         Ok(self)

@@ -261,6 +261,8 @@ pub struct Table {
     pub restore: Option<Arc<Restore>>,
     /// The table from which this one has last taken a name. Clients may still hold contexts of its keys.
     pub predecessor: Option<TableId>,
+    /// Names that this table or a predecessor has had, and that no table has taken since. The latest one is last.
+    pub former_names: Vec<String>,
     /// When the table was dropped, if it is [kept](Table::is_kept) for restores.
     pub dropped: Option<WallTime>,
 }
@@ -290,6 +292,7 @@ impl Table {
             replica_choice: ReplicaChoice::Unknown,
             restore: None,
             predecessor: None,
+            former_names: Vec::new(),
             dropped: None,
         }
     }

@@ -162,9 +162,6 @@ impl From<ConditionError> for CommandError {
         match error {
             ConditionError::NotMet(_) => Self::ConditionFalse(text),
             ConditionError::Unknown { id, error } => Self::Unknown(unknown_change(id, &error)),
-            ConditionError::Contended(_) | ConditionError::Unconfirmed(_) => Self::Unknown(
-                format!("{text}; read the key, and replace its values by the one that is to stay"),
-            ),
             error => Self::of(error.class(), text),
         }
     }
@@ -303,9 +300,7 @@ mod tests {
         let why = "it has the policy latest".to_owned();
         for (error, code, part) in [
             (ConditionError::NotPromised { table: "t".to_owned(), why }, 2, "the policy latest"),
-            (ConditionError::Read(ReadError::Closed), 3, "not written"),
             (ConditionError::Write(WriteError::Timeout { trail }), 3, "not written"),
-            (ConditionError::Unconfirmed(ReadError::Closed), 4, "read the key"),
             (ConditionError::Unknown { id, error: unknown }, 4, digits),
             (ConditionError::Unknown { id, error: WriteError::Closed }, 4, "--repeats"),
         ] {

@@ -172,7 +172,7 @@ impl Session {
                 transaction::complete(transact, record, &mut self.random)?;
             }
         }
-        pending.follow_name(record);
+        pending.follow_name(record)?;
         let request = &pending.operation.request;
         let table = match request.table() {
             // The source of a restore may be a kept table, which only the nodes know.
@@ -282,24 +282,24 @@ impl Session {
 
 impl Pending {
     /// Directs the request to the table that its caller means in this record.
-    fn follow_name(&mut self, record: &ClusterRecord) {
+    fn follow_name(&mut self, record: &ClusterRecord) -> Result<(), OperationError> {
         let Request { message, follows: Some(meant), .. } = &mut self.operation.request else {
-            return;
+            return Ok(());
         };
-        let Blank::Head(head) = message.blank() else { return };
-        let Some(successor) = record.successor_of(meant).filter(|it| it.id != head.table) else {
-            return;
-        };
-        // An attempt may have written to the former table. That does no harm only if the table is dropped.
-        let is_first = self.trail.attempts == 0;
-        if !is_first && self.uncertain > 0 && record.table_by_id(head.table).is_some() {
-            return;
+        let Blank::Head(head) = message.blank() else { return Ok(()) };
+        // An attempt may have written to the present table. Another table may get the write only if that one is dropped.
+        let may_be_done = self.trail.attempts > 0 && self.uncertain > 0;
+        if may_be_done && record.table_by_id(head.table).is_some() {
+            return Ok(());
         }
-        head.table = successor.id;
-        if let ClientRequest::Get(get) = message {
+        let successor = record.successor_of(meant).ok_or(OperationError::UnknownTable(meant.id))?;
+        if std::mem::replace(&mut head.table, successor.id) != successor.id
+            && let ClientRequest::Get(get) = message
+        {
             // The new table never gets the versions that a session has seen in the former one.
             get.at_least = Default::default();
         }
+        Ok(())
     }
 }
 

@@ -83,9 +83,8 @@ classes! {
         Self::NotPromised { .. } => Cause::Invalid.not_done(),
         Self::NotMet(_) => Cause::Conflict.not_done(),
         Self::Contended(_) => Cause::Contended.unknown(),
-        Self::Read(error) => error.class(),
         Self::Write(error) => error.class(),
-        Self::Unknown { .. } | Self::Unconfirmed(_) => Class::UNKNOWN,
+        Self::Unknown { .. } => Class::UNKNOWN,
     }
     crate::EditError {
         Self::ConditionFalse { .. } | Self::ItemsLost { is_done: false } => Cause::Conflict.not_done(),

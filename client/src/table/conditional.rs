@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quoit_protocol::change::{ChangeId, KeyAction, KeyCondition};
 use quoit_ring::ConflictPolicy;
 
-use crate::{Context, IntoKey, ReadError, Reading, Table, WriteError, Written};
+use crate::{Context, IntoKey, Reading, Table, WriteError, Written};
 
 /// Why a conditional write or an addition failed, or is not certain to have succeeded.
 ///
@@ -38,9 +38,6 @@ pub enum ConditionError {
     /// that the addition has found.
     #[error("added, but other clients have changed the key since, so the sum is unknown")]
     Contended(Box<Reading>),
-    /// The key could not be read before the write. Nothing was written.
-    #[error("not written: {0}")]
-    Read(#[source] ReadError),
     /// The write failed, or its outcome is unknown ([`WriteError::is_unknown`]).
     #[error(transparent)]
     Write(WriteError),
@@ -56,9 +53,6 @@ pub enum ConditionError {
         #[source]
         error: WriteError,
     },
-    /// The value was written, but the key could not be read afterwards. It may have another sibling.
-    #[error("written, but it is unknown whether other clients have written the key too: {0}")]
-    Unconfirmed(#[source] ReadError),
 }
 
 impl ConditionError {

@@ -11,6 +11,9 @@ use quoit_session::Request;
 
 use crate::Table;
 
+/// An id that no table ever has.
+const NO_TABLE: TableId = TableId(0);
+
 impl Table {
     /// The table that this handle means in a record.
     pub(crate) fn definition_in<'a>(
@@ -25,7 +28,16 @@ impl Table {
 
     /// The id of the table that this handle means, as far as the client knows.
     pub(crate) fn present_id(&self) -> TableId {
-        self.definition_in(&self.driver.record()).map_or(self.definition.id, |table| table.id)
+        self.id_in(&self.driver.record())
+    }
+
+    /// The id of the table that this handle means in a record. If there is none, requests with this id fail.
+    pub(crate) fn id_in(&self, record: &ClusterRecord) -> TableId {
+        match self.follows_name {
+            // The handle's first table may live on under another name.
+            true => self.definition_in(record).map_or(NO_TABLE, |table| table.id),
+            false => self.definition.id,
+        }
     }
 
     /// A handle for that table. It differs from this one only if the table was replaced.

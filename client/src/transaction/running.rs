@@ -106,8 +106,7 @@ impl Transaction {
             return Err(TransactionError::NotRegister { table: table.name().to_owned(), policy });
         }
         let work = work.clone().map_err(|reason| invalid(&reason))?;
-        let table = table.definition_in(record).unwrap_or(&table.definition).id;
-        Ok(Step { table, key: key.clone(), work })
+        Ok(Step { table: table.id_in(record), key: key.clone(), work })
     }
 
     fn results(&self, answer: Transacted) -> Result<Option<Vec<KeyResult>>, TransactionError> {

@@ -76,7 +76,7 @@ fn one_command_undoes_a_bad_deployment_while_clients_go_on() {
     let at = &before.utc_text();
     up.fails(&["restore", "--at", at], 2, "add --replace");
     up.fails(&["restore", "--at", at, "--replace"], 2, "add --yes");
-    assert_eq!(run(&up, "get accounts ben"), "30\n");
+    assert_eq!(run(&up, "get accounts ben"), "30");
 
     up.run(&["restore", "--at", at, "--replace", "--yes"]);
     assert_eq!(["accounts", "ledger", "audit"].map(|table| held(&client, table)), wanted);
@@ -98,7 +98,7 @@ fn one_command_undoes_a_bad_deployment_while_clients_go_on() {
     let ended = replaced.expect("it is kept")["dropped_ms"].as_u64().expect("a time");
     let at = quoit_client::WallTime(ended - 1).utc_text();
     up.run(&["restore", "--table", "accounts", "--at", &at, "--replace", "--yes"]);
-    assert_eq!(run(&up, "get accounts ben"), "30\n");
+    assert_eq!(run(&up, "get accounts ben"), "30");
     up.stop();
 }
 
@@ -113,7 +113,7 @@ fn a_dropped_table_can_be_restored_until_it_is_purged() {
     client.wait(client.inner().restore_table(orders.inner(), None, "copy")).expect("it begins");
     run(&up, "tables drop shop-orders --yes");
     client.wait(client.inner().wait_for_restore("copy")).expect("the source is kept");
-    assert_eq!(run(&up, "get copy 1"), "paid\n");
+    assert_eq!(run(&up, "get copy 1"), "paid");
     assert!(matches!(orders.get("1"), Err(ReadError::UnknownTable { .. })));
     assert!(run(&up, "tables").contains("DROPPED TABLE"));
 
@@ -122,7 +122,7 @@ fn a_dropped_table_can_be_restored_until_it_is_purged() {
     assert!(!listed.contains("dropped"), "{listed}");
 
     run(&up, "restore --table shop-orders --at now");
-    assert_eq!(run(&up, "get shop-orders 1"), "paid\n");
+    assert_eq!(run(&up, "get shop-orders 1"), "paid");
     run(&up, "tables drop shop-orders --purge --yes");
     assert_eq!(up.json(&["tables"])["dropped"], json!(null));
     up.fails(&["restore", "--table", "shop-orders", "--at", "now"], 2, "no table");

@@ -148,7 +148,7 @@ fn roles_quotas_and_running_clients_stay_with_a_name() {
     assert_eq!(colour(), "blue");
     run(&up, "tables rename next live");
     quoit_sandbox::until("the client has heard of it", || colour() == "green");
-    assert_eq!(succeeds(&mut as_reader("get live colour")), "green\n");
+    assert_eq!(succeeds(&mut as_reader("get live colour")), "green");
     assert!(!as_reader("get old colour").status().expect("it runs").success());
     assert!(up.json(&["tables"])["tables"][1]["quota"].is_object());
 

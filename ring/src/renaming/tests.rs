@@ -116,16 +116,27 @@ fn a_quota_stays_with_its_name_and_no_new_name_ends_it() {
 }
 
 #[test]
-fn a_client_means_the_table_with_the_name_or_else_the_one_that_it_had() {
+fn a_client_means_the_table_that_has_its_name_or_has_had_it_last() {
     let record = record();
     let [a, b] = ["a", "b"].map(|name| table(&record, name));
     let meant = |record: &ClusterRecord| record.for_clients().successor_of(&a).map(|it| it.id);
-    let record = record.renamed(&[Renaming::new(&a, "d")], NOW).expect("the name is free");
-    assert_eq!(meant(&record), Some(a.id));
-    let record = record.clone().truncated(&table(&record, "d"), NOW).expect("it is possible");
+    let truncated = |record: ClusterRecord, name| {
+        let doomed = table(&record, name);
+        record.truncated(&doomed, NOW).expect("it is possible")
+    };
+    let renamed = |record: ClusterRecord, name, to| {
+        let renaming = Renaming::new(&table(&record, name), to);
+        record.renamed(&[renaming], NOW).expect("the name is free")
+    };
+    let record = truncated(renamed(truncated(truncated(record, "a"), "a"), "a", "d"), "d");
     assert_eq!(meant(&record), Some(table(&record, "d").id));
-    let mut record = record.renamed(&[Renaming::new(&b, "a")], NOW).expect("the name is free");
+    let record = renamed(record, "b", "a");
     assert_eq!(meant(&record), Some(b.id));
+    assert_eq!(meant(&renamed(record.clone(), "a", "e")), Some(b.id));
+    let dropped = record.clone().dropping(&table(&record, "a"), NOW).expect("it is possible");
+    assert_eq!(meant(&dropped), None);
+
+    let mut record = record;
     let other = record.tables.iter_mut().find(|it| it.id == b.id).expect("it was renamed");
     other.options.policy = ConflictPolicy::Latest;
     assert_eq!(meant(&record), None);

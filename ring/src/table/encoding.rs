@@ -71,6 +71,8 @@ pub(super) struct EncodedTable {
     #[serde(default)]
     predecessor: Option<TableId>,
     #[serde(default)]
+    former_names: Vec<String>,
+    #[serde(default)]
     dropped: Option<WallTime>,
 }
 
@@ -100,6 +102,7 @@ impl From<EncodedTable> for Table {
             history,
             restore,
             predecessor,
+            former_names,
             dropped,
         } = table;
         if is_register {
@@ -130,6 +133,7 @@ impl From<EncodedTable> for Table {
             replica_choice,
             restore: restore.map(Arc::new),
             predecessor,
+            former_names,
             dropped,
         }
     }
@@ -158,6 +162,7 @@ impl Serialize for Table {
             replica_choice,
             restore,
             predecessor,
+            former_names,
             dropped,
         } = self;
         let is_register = options.policy == ConflictPolicy::Register;
@@ -169,6 +174,7 @@ impl Serialize for Table {
             || tracking.is_some()
             || owner.is_some()
             || predecessor.is_some()
+            || !former_names.is_empty()
             || quota.is_set();
         if !is_altered && !is_register && !has_datacenters && !has_later_parts {
             let mut fields = serializer.serialize_struct("Table", 3)?;
@@ -200,6 +206,7 @@ impl Serialize for Table {
             self.history().is_some(),
             restore.is_some(),
             predecessor.is_some(),
+            !former_names.is_empty(),
             dropped.is_some(),
         ];
         let further = further.into_iter().filter(|is_present| *is_present).count();
@@ -264,6 +271,9 @@ impl Serialize for Table {
         }
         if let Some(predecessor) = predecessor {
             fields.serialize_entry("predecessor", predecessor)?;
+        }
+        if !former_names.is_empty() {
+            fields.serialize_entry("former_names", former_names)?;
         }
         if let Some(dropped) = dropped {
             fields.serialize_entry("dropped", dropped)?;

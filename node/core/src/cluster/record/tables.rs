@@ -92,6 +92,7 @@ impl NewTable {
         if table.replica_choice != ReplicaChoice::Unknown {
             record.require_version(GROWTH_SINCE);
         }
+        record.take_name(&self.name);
         record.tables.push(table);
         if self.is_ordered || self.has_volumes {
             // Older nodes would drop the mark from the records that they pass on.
