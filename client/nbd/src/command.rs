@@ -180,7 +180,8 @@ async fn create_table(
         let (replication, datacenters) = Replicas::numbers(replicas);
         let mut options = default_table_options(client.record().members.len());
         options.replication = replication.unwrap_or(options.replication);
-        client.create_table_for_volumes(name, options, &datacenters).await?;
+        let table = quoit_client::NewTable::new(name, quoit_client::NewKind::Volumes, options);
+        client.create(table.in_datacenters(datacenters).growing(replicas.is_none())).await?;
     }
     Ok(client.table(name).await?)
 }

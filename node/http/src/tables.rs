@@ -365,6 +365,7 @@ fn new_table(bytes: &[u8], full_name: &str, record: &ClusterRecord) -> Result<Ne
         None => NewKind::Plain,
     };
     Ok(NewTable::new(full_name, kind, options)
+        .growing(given.n.is_none())
         .in_datacenters(Vec::from_iter(replicas))
         .tracked(feed))
 }

@@ -71,7 +71,7 @@ pub(super) fn tables_for(record: &ClusterRecord, tables: &[Table]) -> Vec<TableI
 pub(super) fn shortages(sources: &[Source], record: &ClusterRecord) -> Vec<Shortage> {
     // Each judgement passes through all tables. So tables with the same gaps, usually none, are judged together.
     let mut by_gaps = BTreeMap::<_, Vec<&str>>::new();
-    for table in record.visible_tables().chain(record.retired_tables()) {
+    for table in record.owning_tables().chain(record.retired_tables()) {
         by_gaps.entry(gaps_of(sources, record, table)).or_default().push(&table.name);
     }
     let mut all = Vec::new();

@@ -115,7 +115,7 @@ fn a_change_may_be_done_if_its_result_cannot_be_written() {
     assert_eq!(exit_code(&["snapshot", "create", "first"]), Some(4));
     let folder = up.directory.join("n1/data/snapshots/first");
     let folder = folder.to_str().expect("it has a plain name");
-    assert_eq!(exit_code(&["restore", folder]), Some(4));
+    assert_eq!(exit_code(&["restore", folder, "--replace", "--yes"]), Some(4));
     assert_eq!(exit_code(&["snapshot", "delete", "first", "--yes"]), Some(4));
 
     // These commands change nothing.

@@ -52,9 +52,9 @@ pub fn shortages_of_parts(
     shortages
 }
 
-/// The tables that a restore reads. The other hidden tables are judged with their owners.
+/// The tables that a restore reads. Dropped ones count, because they may have the decisions of transactions. The other hidden tables are judged with their owners.
 fn needed_tables(record: &ClusterRecord) -> impl Iterator<Item = &Table> {
-    record.visible_tables().chain(record.retired_tables())
+    record.owning_tables().chain(record.retired_tables())
 }
 
 /// Divides the parts of a snapshot or a backup into groups that split no transaction, the largest first. Each part comes with its

@@ -6,6 +6,7 @@ use std::num::NonZeroU64;
 use std::str::FromStr;
 
 use quoit_admin::parse_key_attribute;
+use quoit_ring::growth::ReplicaChoice;
 use quoit_ring::{
     ConflictPolicy, Level, SchemaKey, SchemaKeys, Table, TableId, TableOptions, TableSchema,
 };
@@ -19,6 +20,9 @@ pub(crate) struct Options {
     #[serde(serialize_with = "write_text", deserialize_with = "read_text")]
     policy: ConflictPolicy,
     n: u8,
+    /// Whether nobody has chosen N.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    grows: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     datacenters: BTreeMap<String, u8>,
     #[serde(serialize_with = "write_text", deserialize_with = "read_text")]
@@ -69,13 +73,14 @@ impl Options {
         Self {
             policy,
             n: table.replicas_max(),
+            grows: matches!(table.replica_choice, ReplicaChoice::Nobody | ReplicaChoice::Cancelled),
             datacenters: table.datacenters.iter().cloned().collect(),
             r: read_level,
             w: write_level,
             sloppy,
             ttl_ms,
-            max_rate: table.quota.rate_max,
-            max_bytes: table.quota.bytes_max,
+            max_rate: table.own_quota().rate_max,
+            max_bytes: table.own_quota().bytes_max,
             schema,
         }
     }
@@ -92,6 +97,9 @@ impl Options {
         };
         let mut table = Table::new(TableId(1), name, options);
         table.datacenters = self.datacenters.clone().into_iter().collect();
+        if self.grows {
+            table.replica_choice = ReplicaChoice::Nobody;
+        }
         table.quota.rate_max = self.max_rate;
         table.quota.bytes_max = self.max_bytes;
         table.schema = self.schema.clone().map(|written| {

@@ -2,6 +2,7 @@
 
 use quoit_client::{Client, ConflictPolicy, Table, TableError, TableOptions, TableSchema};
 use quoit_ring::TableId;
+use quoit_ring::growth::ReplicaChoice;
 
 use super::arguments::ImportArguments;
 use super::form::refused;
@@ -102,8 +103,10 @@ fn new_table(
         }
         None => defaults.policy,
     };
-    let mut table = exported
-        .unwrap_or_else(|| quoit_ring::Table::new(TableId(1), &arguments.table, defaults.clone()));
+    let mut table = exported.unwrap_or_else(|| quoit_ring::Table {
+        replica_choice: ReplicaChoice::Nobody,
+        ..quoit_ring::Table::new(TableId(1), &arguments.table, defaults.clone())
+    });
     if table.options.policy != policy {
         // The levels and the sloppy quorums of one policy may be impossible with another.
         let TableOptions { replication, ttl_ms, .. } = table.options;

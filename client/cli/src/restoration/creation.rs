@@ -1,6 +1,6 @@
 //! Creates a table like one of a snapshot or an export, as far as this cluster allows.
 
-use quoit_admin::{create_table, quota_text, stored_name};
+use quoit_admin::{create_table, limits_text, stored_name};
 use quoit_client::objects::Code;
 use quoit_client::{
     Client, ConflictPolicy, Level, NewKind, NewTable, QuotaChange, TableAlteration,
@@ -95,12 +95,13 @@ pub(super) async fn create(
 
 /// Gives a new table the limits of the old one. They follow the data, which they might refuse.
 pub(super) async fn set_quota(client: &Client, name: &str, was: &Table) {
-    let Some(limits) = quota_text(was) else { return };
+    // The quotas of prefixes hold for the name anyway.
+    let quota = was.own_quota();
+    let Some(limits) = limits_text(quota) else { return };
     let set = async {
         let table = client.table(&stored_name(name)).await?;
-        if quota_text(table.definition()).as_ref() != Some(&limits) {
-            let changes =
-                [QuotaChange::Rate(was.quota.rate_max), QuotaChange::Bytes(was.quota.bytes_max)];
+        if limits_text(table.definition().own_quota()).as_ref() != Some(&limits) {
+            let changes = [QuotaChange::Rate(quota.rate_max), QuotaChange::Bytes(quota.bytes_max)];
             table.change_quota(changes).await?;
         }
         Ok::<(), CommandError>(())

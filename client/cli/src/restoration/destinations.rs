@@ -155,7 +155,8 @@ impl Destinations {
         let mut model = original.table.clone();
         model.options.replication = present.replicas_max();
         model.datacenters.clone_from(&present.datacenters);
-        model.quota = present.quota;
+        model.replica_choice = present.replica_choice;
+        model.quota = present.own_quota();
         model
     }
 

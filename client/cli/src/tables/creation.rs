@@ -130,7 +130,7 @@ async fn send(
     };
     let tracking = feed.into_iter().chain(arguments.history());
     let table = NewTable::new(name, kind, options).in_datacenters(datacenters).tracked(tracking);
-    Ok(create_table(client, table).await?)
+    Ok(create_table(client, table.growing(arguments.replicas.is_none())).await?)
 }
 
 /// Returns the message for a table that was created with the options `wanted`, or existed already. An existing table

@@ -69,6 +69,14 @@ function quota(limits) {
   return [
     ["Quota of the rate", limits.max_rate === null ? "none" : `${counted(limits.max_rate, "unit")}/s`],
     ["Quota of the size", limits.full ? element("span", "wrong", `${size}: the table is full`) : size],
+    ...(limits.prefixes ?? []).map((shared) => [
+      `Quota of ${shared.prefix} together`,
+      [
+        shared.max_rate === null ? null : `${counted(shared.max_rate, "unit")}/s`,
+        shared.max_bytes === null ? null : `${bytes(shared.max_bytes)} in all replicas`,
+        shared.full ? "full" : null,
+      ].filter((part) => part !== null).join(", "),
+    ]),
   ];
 }
 
