@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn the_keys_of_a_member_that_is_down_are_spread_over_the_others() {
         for (members, replication) in [(3, 3), (5, 3), (5, 5), (9, 3)] {
             for down in [None].into_iter().chain((1..=members).map(|id| Some(NodeId(id)))) {

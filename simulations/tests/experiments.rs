@@ -17,7 +17,7 @@ fn cell(table: &Table, row: usize, column: &str) -> f64 {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn members_share_the_ring_evenly_and_racks_are_kept() {
     let table = make(Experiment::Balance, &[3, 50, 1_000]);
     for row in 0..3 {
@@ -54,7 +54,7 @@ fn plans_of_membership_changes_move_little_and_keep_the_ring_even() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn gossip_informs_all_members_in_a_few_rounds() {
     let table = make(Experiment::Convergence, &[3, 20]);
     for row in 0..2 {
@@ -86,7 +86,7 @@ fn requests_fail_as_often_as_the_formula_says_and_never_if_one_rack_fails() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_large_cluster_is_as_available_as_theory_says_and_meets_the_limit_of_gossip_first() {
     let table = make(Experiment::Fleet, &[600]);
     // A member is down for p = 0.144 % of the time, so 3p² of the requests lack a majority. 131 s a year go to vanished coordinators.
@@ -130,7 +130,7 @@ fn a_table_is_written_as_csv_and_as_a_plot() {
 
 /// Invariant 58, for the formula. The scripted tests of the simulated cluster have the time of a refill.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn drawn_failures_lose_data_as_often_as_calculated() {
     let table = make(Experiment::Durability, &[9]);
     for ratio in &table.rows[0][1..] {

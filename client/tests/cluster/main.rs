@@ -163,7 +163,7 @@ async fn a_request_to_a_silent_node_ends_at_its_deadline() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn abandoned_requests_do_not_count_towards_the_limit() {
     let (_cluster, table) = with_table(1, |_, request| match request {
         ClientRequest::Write(_) => Reaction::Ignore,

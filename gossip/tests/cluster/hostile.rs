@@ -86,7 +86,7 @@ async fn truncated_messages_and_noise_do_no_harm() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn corrupted_messages_do_not_stop_gossip() {
     // A flipped bit may turn a valid message into a lie, against which the link's encryption protects. But it
     // must not stop gossip.
@@ -106,7 +106,7 @@ async fn corrupted_messages_do_not_stop_gossip() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn ids_above_the_limit_are_removed_and_the_real_nodes_stay() {
     let network = Network::new(4);
     let mut nodes = Node::start_many(&network, 3).await;

@@ -11,7 +11,7 @@ const FACT_ROUNDS: f64 = 6.0;
 const DEAD_ROUNDS: f64 = 15.0;
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn a_hundred_nodes_learn_of_a_new_node_a_fact_and_a_death() {
     let real = Instant::now();
     let network = Network::new(100);

@@ -12,7 +12,7 @@ fn deaths(node: &mut Node) -> Vec<GossipEvent> {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn both_sides_notice_a_partition_and_reunite_after_it() {
     for (seed, rounds_parted) in [(1, 20), (2, 400)] {
         // 400 rounds take 160 s. By then each side has forgotten the other, and the seeds bring them
@@ -37,7 +37,7 @@ async fn both_sides_notice_a_partition_and_reunite_after_it() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 async fn no_node_is_declared_dead_when_a_tenth_of_the_messages_is_lost() {
     let network = Network::new(3);
     let mut nodes = Node::start_many(&network, 5).await;

@@ -117,7 +117,7 @@ fn count_up(client: &blocking::Client, stop: &AtomicBool, acknowledged: &AtomicU
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
     let up = cluster().start();
     let client = up.client();
@@ -221,7 +221,7 @@ fn a_snapshot_made_under_load_is_restored_here_and_in_another_cluster() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn an_exact_restore_deletes_earlier_keys_although_hybrid_time_is_ahead_of_the_clocks() {
     let up = cluster().start();
     let tables = ["latest", "siblings", "register"];
@@ -280,7 +280,7 @@ fn a_restore_finds_the_folders_of_one_snapshot_and_refuses_those_of_two() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn the_plan_and_the_list_name_a_snapshot_whose_parts_leave() {
     let up = cluster().nodes(4).start();
     up.run(&["snapshot", "create", "monday"]);

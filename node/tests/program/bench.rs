@@ -30,7 +30,7 @@ fn done(results: &Value, kind: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn every_workload_measures_its_kinds_of_operations() {
     let up = cluster().start();
     // With --idempotent, no write ends with an unknown outcome, which may happen shortly after a cluster has started.
@@ -125,7 +125,7 @@ fn measure(up: &Up, is_chosen: fn(&str) -> bool, operations: u64, arguments: &st
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     let up = cluster().start();
     let directory = |name: &str| up.path(name).display().to_string();
@@ -179,7 +179,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
 /// For a test at full size, run `QUOIT_MEMORY_KEYS=1000000 QUOIT_MEMORY_MIB=256 cargo test --release -p quoit-node
 /// --test program memory_limit -- --ignored`.
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_node_keeps_to_its_memory_limit() {
     let setting = |name: &str, usual: u64| {
         std::env::var(name).map_or(usual, |text| text.parse().expect("a number"))

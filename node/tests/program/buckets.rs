@@ -91,7 +91,7 @@ fn a_backup_in_a_bucket_is_restored_after_all_nodes_are_gone() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_node_deletes_backups_only_while_it_reaches_the_voters() {
     let (up, server) = (cluster().start(), Server::start());
     fs::write(up.path("key"), KEY).expect("written");
@@ -117,7 +117,7 @@ fn a_node_deletes_backups_only_while_it_reaches_the_voters() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn the_restore_of_a_small_table_reads_no_value_of_a_large_one() {
     let (up, server) = (cluster().start(), Server::start());
     fs::write(up.path("key"), KEY).expect("written");

@@ -77,7 +77,7 @@ fn wait_until_remembered(up: &Up, starts: u64) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_cluster_keeps_everything_when_a_node_is_killed_during_an_import() {
     let text = &unicode_data(ALL_LINES);
     let launcher = cluster();
@@ -120,7 +120,7 @@ fn a_node_that_was_down_gets_missed_writes_without_reads() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_node_that_was_down_gets_many_missed_writes_without_reads() {
     miss_import(&unicode_data(ALL_LINES));
 }
@@ -168,7 +168,7 @@ fn hints_are_delivered_although_both_nodes_are_killed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn many_hints_are_delivered_although_both_nodes_are_killed() {
     deliver_hints(&unicode_data(ALL_LINES));
 }
@@ -204,7 +204,7 @@ fn hinted_keys(nodes: &[Value]) -> u64 {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_node_with_a_wiped_disk_notices_it_and_is_refilled() {
     let up = cluster().start();
     let text = unicode_data(ALL_LINES);
@@ -222,7 +222,7 @@ fn a_node_with_a_wiped_disk_notices_it_and_is_refilled() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn an_old_copy_of_a_disk_is_recognised_and_refilled() {
     let up = cluster().start();
     let text = unicode_data(ALL_LINES);
@@ -249,7 +249,7 @@ fn an_old_copy_of_a_disk_is_recognised_and_refilled() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn damaged_tables_are_found_and_rebuilt_and_never_read() {
     // The import fills several memtables, but too few for a compaction, which might meet the damage before the scrub.
     let up = cluster()

@@ -28,7 +28,7 @@ fn a_coded_object_is_read_without_two_members() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn coded_objects_outlive_two_wiped_members_twice_and_come_back_from_a_snapshot() {
     let up = cluster().nodes(6).start();
     let source = up.path("source");

@@ -55,7 +55,7 @@ fn an_export_is_restored_exactly_even_into_a_table_with_a_default_time_to_live()
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_copy_of_a_cluster_does_not_start_beside_the_original_and_stays_apart_from_a_later_one() {
     let original = cluster();
     let copy = cluster();

@@ -84,7 +84,7 @@ fn an_ordered_scrub_repairs_values_and_the_structure_of_files() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_snapshot_is_complete_while_failed_disks_have_different_shards() {
     let launcher = cluster();
     let directory = &launcher.directory;

@@ -38,7 +38,7 @@ fn no_write_to_both_datacenters_is_faster_than_their_distance() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn only_writes_that_wait_for_another_datacenter_take_the_distance() {
     let up = cluster().nodes(6).datacenters(2).distance(DISTANCE).start();
     up.run(&["tables", "create", "t"]);

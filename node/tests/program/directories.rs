@@ -78,7 +78,7 @@ fn has_annex(directory: &Path) -> bool {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
     let launcher = cluster().vnodes(64);
     let directory = &launcher.directory;
@@ -137,7 +137,7 @@ fn a_failed_disk_costs_only_its_shards_and_is_refilled_after_its_replacement() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn shards_move_to_further_disks_and_snapshots_stay_on_the_disks_of_their_shards() {
     let launcher = cluster().nodes(1);
     let directory = &launcher.directory;

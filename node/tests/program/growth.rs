@@ -12,7 +12,7 @@ fn run(up: &Up, line: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn tables_without_a_named_n_get_three_replicas_and_the_status_reports_them_until_then() {
     let launcher = cluster().vnodes(16);
     let up = launcher.nodes(1).start();

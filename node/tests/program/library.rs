@@ -12,7 +12,7 @@ use crate::{cluster, shared_cluster};
 /// Eight writers change one key at once: each adds elements to a set. No acknowledged element is lost, and no
 /// sibling is left.
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn concurrent_updates_of_one_key_lose_nothing() {
     let up = shared_cluster();
     up.run(&["tables", "create", "sets", "--policy", "siblings"]);
@@ -55,7 +55,7 @@ fn concurrent_updates_of_one_key_lose_nothing() {
 
 /// Forty tasks want the same name at once. One gets it, and all later attempts fail.
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn of_concurrent_conditional_puts_one_succeeds() {
     let up = cluster().start();
     up.run(&["tables", "create", "names", "--policy", "register"]);

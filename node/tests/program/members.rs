@@ -17,7 +17,7 @@ fn invite(up: &Up) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
     let up = cluster().start();
     up.run(&["tables", "create", "carts"]);
@@ -48,7 +48,7 @@ fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn an_invited_node_with_the_sections_of_a_member_replaces_a_lost_one() {
     let up = cluster().start();
     up.run(&["tables", "create", "carts"]);

@@ -21,7 +21,7 @@ const FILES: [(&str, usize); 5] = [
 ];
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn files_are_copied_listed_and_restored_and_their_space_returns() {
     let up = cluster().start();
     let top = up.scratch();
@@ -68,7 +68,7 @@ fn an_object_is_listed_until_it_is_removed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_snapshot_of_buckets_that_misses_its_hold_does_not_speak_of_transactions() {
     let up = cluster().start();
     up.run(&["buckets", "create", "notes"]);

@@ -25,7 +25,7 @@ fn a_table_is_restored_to_the_time_before_a_mistake() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_history_moves_to_new_nodes_and_is_restored_in_both_datacenters() {
     let launcher = cluster().nodes(4).datacenters(2).replication(2).vnodes(16);
     let up = launcher.start();

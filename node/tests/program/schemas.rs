@@ -31,7 +31,7 @@ fn all_commands_take_and_show_items() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_paused_node_delays_only_the_passes_that_need_it() {
     let up = cluster().start();
     rules::check_passes_beside_a_paused_node(&up);

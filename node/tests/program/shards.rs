@@ -41,7 +41,7 @@ impl Drop for Stopper<'_> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
     let up = cluster().start();
     let client = up.client();
@@ -100,7 +100,7 @@ fn a_split_under_load_and_kills_loses_no_acknowledged_write() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
     let launcher = cluster();
     let directory = &launcher.directory;
@@ -148,7 +148,7 @@ fn a_lost_shard_is_refilled_and_a_snapshot_of_all_shards_is_restored() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards() {
     for shard in ["0", "1"] {
         let launcher = cluster().nodes(1);

@@ -29,7 +29,7 @@ fn while_writing(up: &Up, stop: impl FnOnce()) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn no_write_fails_while_a_node_with_several_shards_restarts_for_its_disks_or_stops() {
     let launcher = cluster();
     let up = launcher.start();

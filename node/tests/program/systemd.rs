@@ -91,7 +91,7 @@ impl Container {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn three_instances_are_restarted_reloaded_under_load_and_stopped_in_order() {
     let Some(host) = installed() else { return };
 
@@ -202,7 +202,7 @@ fn stop_in_order(host: &Container) {
 
 /// The first of three nodes has an address that the machine gets only later.
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn systemd_retries_a_failed_start_but_not_a_wrong_configuration() {
     let Some(host) = installed() else { return };
     // Create the certificates now: the unit does it only while all members are on loopback.

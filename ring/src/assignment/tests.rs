@@ -179,7 +179,7 @@ fn rack_layouts(nodes: usize) -> Vec<Vec<usize>> {
 
 /// In small rings of similar stores, owners have occurred twice where the ring wraps around (FAILURES row 11).
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_laws_hold_for_every_small_cluster() {
     let capacities: [&dyn Fn(u32) -> u32; 6] = [
         &|_| 1,
@@ -210,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn the_laws_hold_for_any_cluster(
         places in prop::collection::vec(
             (0usize..12, prop_oneof![1u32..4, 1u32..1_000, any::<u32>().prop_map(|any| any.max(1))]),
@@ -341,7 +341,7 @@ fn impossible_arguments_are_refused() {
 
 /// A large ring is assigned within a reasonable time, and its shares are as exact as those of a small one.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn members_of_a_large_ring_get_exact_shares() {
     let places: Vec<_> = (0..1_000).map(|node| (node % 20, 1 + node as u32 % 3)).collect();
     let members = members(&places);
@@ -356,7 +356,7 @@ fn members_of_a_large_ring_get_exact_shares() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_greatest_numbers_do_not_overflow() {
     let places: Vec<_> = (0..usize::from(u16::MAX)).map(|node| (node % 3, u32::MAX)).collect();
     let owners = assign(&members(&places), count(VnodeCount::MAX), 2).expect("good arguments");

@@ -187,7 +187,7 @@ impl Change<'_> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_copy_has_every_write_that_a_read_must_see() {
     let tables = [
         (Level::Quorum, Level::Quorum),

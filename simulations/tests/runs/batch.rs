@@ -6,7 +6,7 @@ use quoit_simulations::plan::Profile;
 use crate::reports::{checks, play_seeds, totals};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_batch_of_seeds_keeps_every_invariant() {
     let reports = play_seeds(0..120, Profile::Swarm);
     let faults = totals(&reports, |it| &it.faults);

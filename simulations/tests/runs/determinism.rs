@@ -31,7 +31,7 @@ fn one_seed_gives_one_trace_in_two_processes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn each_of_many_seeds_gives_one_trace_in_two_processes() {
     check("--profile small", 200);
     check("--profile wide", 10);

@@ -5,7 +5,7 @@ use quoit_simulations::plan::{Kind, Profile};
 use crate::reports::{checks, play_seed, play_seeds, totals};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn events_and_entries_agree_with_the_writes() {
     // A `siblings` table, a `register` table, and items with simple and with composite indexes.
     let reports = play_seeds([2, 1, 5, 15], Profile::Only(Kind::Feeds));
@@ -29,7 +29,7 @@ fn a_write_before_the_feed_is_active_may_lack_its_event_although_an_earlier_one_
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_bank_is_restored_to_moments_of_its_transfers() {
     // A table that has its history from the start, and one that gets it during the load.
     let reports = play_seeds([0, 3], Profile::Only(Kind::Histories));
@@ -37,7 +37,7 @@ fn a_bank_is_restored_to_moments_of_its_transfers() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn clients_follow_tables_that_are_replaced_under_faults() {
     let reports = play_seeds(0..4, Profile::Only(Kind::Names));
     assert!(checks(&reports)[&70] > 100);

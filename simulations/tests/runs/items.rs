@@ -5,7 +5,7 @@ use quoit_simulations::plan::{Kind, Profile};
 use crate::reports::{play_seed, play_seeds, totals};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn calls_take_effect_once_and_passes_correct_all_items() {
     // One seed for each focus of the faults, and one in which a pass renews items.
     let reports = play_seeds([0, 1, 2, 3, 4, 11], Profile::Only(Kind::Items));
@@ -21,13 +21,13 @@ fn calls_take_effect_once_and_passes_correct_all_items() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_write_of_a_member_that_has_missed_a_pass_may_keep_its_earlier_expiry() {
     play_seed(60_010_123, Profile::Wide);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_pass_ends_when_a_damaged_block_is_given_up() {
     play_seed(81_001_556, Profile::Wide);
 }

@@ -23,7 +23,7 @@ fn possible_jobs(extras: &Extras) -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn nodes_are_paused_in_the_middle_of_each_job() {
     let mut paused = BTreeSet::new();
     for schedule in (0..2_000).map(|seed| plan::draw(seed, Profile::Wide)) {

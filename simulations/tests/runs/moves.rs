@@ -86,7 +86,7 @@ fn replace_and_return(schedule: &mut Schedule) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_write_that_is_being_synced_when_its_replica_changes_the_owners_is_kept() {
     check(|schedule| {
         schedule.machines[..INITIAL].iter_mut().for_each(|machine| machine.sync_us = 60_000);
@@ -97,7 +97,7 @@ fn a_write_that_is_being_synced_when_its_replica_changes_the_owners_is_kept() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn an_owner_that_is_paused_for_a_whole_move_does_no_harm() {
     check(|schedule| {
         replace_and_return(schedule);
@@ -107,7 +107,7 @@ fn an_owner_that_is_paused_for_a_whole_move_does_no_harm() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn service_returns_soon_when_a_learner_dies_while_an_owner_is_off() {
     let reports = check(|schedule| {
         schedule.fail(500, Fault::Crash { node: 0, power: false, for_ms: 25_000 });
@@ -121,7 +121,7 @@ fn service_returns_soon_when_a_learner_dies_while_an_owner_is_off() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_learner_that_dies_with_all_data_finishes_or_begins_again() {
     check(|schedule| {
         replace_and_return(schedule);
@@ -131,7 +131,7 @@ fn a_learner_that_dies_with_all_data_finishes_or_begins_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_learner_that_never_heard_of_its_own_finish_is_an_owner_all_the_same() {
     check(|schedule| {
         replace_and_return(schedule);
@@ -141,7 +141,7 @@ fn a_learner_that_never_heard_of_its_own_finish_is_an_owner_all_the_same() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn finish_and_abandon_of_one_joint_configuration_exclude_each_other() {
     for for_ms in [1_400, 2_500, 5_000] {
         check(|schedule| {
@@ -155,7 +155,7 @@ fn finish_and_abandon_of_one_joint_configuration_exclude_each_other() {
 /// The learner has all data and wants the seat, but reaches nobody. When it can propose that, the
 /// move is abandoned, and either this learner or another one enters after that.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_finish_that_comes_too_late_does_not_end_the_next_joint_configuration() {
     for has_other_learner in [false, true] {
         let reports = check(|schedule| {
@@ -176,7 +176,7 @@ fn a_finish_that_comes_too_late_does_not_end_the_next_joint_configuration() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_seat_that_returns_while_its_keys_are_deleted_gets_all_data_again() {
     check(|schedule| {
         schedule.membership.leftover_ms = 200;
@@ -190,7 +190,7 @@ fn a_seat_that_returns_while_its_keys_are_deleted_gets_all_data_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn late_merges_bring_no_deleted_data_to_a_new_owner() {
     check(|schedule| {
         schedule.bucket_ends_ms = 8_000;
@@ -210,7 +210,7 @@ fn late_merges_bring_no_deleted_data_to_a_new_owner() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_new_owner_whose_disk_is_replaced_by_an_old_copy_is_refilled() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), Apply]);
@@ -221,7 +221,7 @@ fn a_new_owner_whose_disk_is_replaced_by_an_old_copy_is_refilled() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_source_that_loses_its_disk_does_not_mislead_the_learner() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), Apply]);
@@ -230,7 +230,7 @@ fn a_source_that_loses_its_disk_does_not_mislead_the_learner() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_learner_that_loses_its_disk_after_it_has_acknowledged_writes_learns_again() {
     for moment in [Moment::Entered, Moment::Completed, Moment::Finished] {
         check(|schedule| {
@@ -241,7 +241,7 @@ fn a_learner_that_loses_its_disk_after_it_has_acknowledged_writes_learns_again()
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_member_that_was_declared_dead_by_mistake_leaves_when_it_returns() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), Apply]);
@@ -254,7 +254,7 @@ fn a_member_that_was_declared_dead_by_mistake_leaves_when_it_returns() {
 /// the simulator must not damage another disk: two of three replicas would be lost, and the cluster
 /// would wait for an operator to accept that.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_destroyed_machine_is_replaced_although_faults_are_planned_for_another_disk() {
     let reports = check(|schedule| {
         schedule.order(1_000, &[join(3), Apply]);
@@ -271,7 +271,7 @@ fn a_destroyed_machine_is_replaced_although_faults_are_planned_for_another_disk(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_second_plan_and_a_cancelled_one_leave_nothing_behind() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), join(4), Leave { node: 1 }, Apply]);
@@ -281,7 +281,7 @@ fn a_second_plan_and_a_cancelled_one_leave_nothing_behind() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_cluster_can_decide_after_a_voter_has_left_and_another_has_crashed() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), join(4), Leave { node: 0 }, Apply]);
@@ -292,7 +292,7 @@ fn the_cluster_can_decide_after_a_voter_has_left_and_another_has_crashed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_node_may_be_paused_at_any_stage_of_a_move() {
     for role in [Role::Learner, Role::Source] {
         check(|schedule| {
@@ -306,7 +306,7 @@ fn a_node_may_be_paused_at_any_stage_of_a_move() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn writes_that_fallbacks_hold_for_a_leaving_member_reach_the_owners() {
     check(|schedule| {
         schedule.tables.iter_mut().for_each(|table| table.sloppy = true);
@@ -320,7 +320,7 @@ fn writes_that_fallbacks_hold_for_a_leaving_member_reach_the_owners() {
 /// The nodes do not make their snapshots at the same moment. Here the new member has no data yet,
 /// and the former owners have handed theirs over already. No other replicas exist.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn snapshots_that_are_made_during_moves_have_all_data_together() {
     check(|schedule| {
         schedule.tables = vec![Table::majorities(Siblings, 1)];
@@ -337,7 +337,7 @@ fn snapshots_that_are_made_during_moves_have_all_data_together() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn full_disks_delay_a_move_and_do_not_break_it() {
     check(|schedule| {
         schedule.order(1_000, &[join(3), Apply]);
@@ -348,7 +348,7 @@ fn full_disks_delay_a_move_and_do_not_break_it() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_table_without_replicas_moves_under_load_and_each_write_has_an_outcome() {
     let reports = check(|schedule| {
         schedule.tables = vec![Table::majorities(Siblings, 1)];
@@ -365,7 +365,7 @@ fn a_table_without_replicas_moves_under_load_and_each_write_has_an_outcome() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_move_survives_a_power_failure_of_all_machines() {
     check(|schedule| {
         replace_and_return(schedule);
@@ -377,7 +377,7 @@ fn a_move_survives_a_power_failure_of_all_machines() {
 
 /// The learner may not promise the floors of the others before its clock is right.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_learner_whose_clock_is_ten_minutes_behind_does_not_enter() {
     let reports = check(|schedule| {
         schedule.bucket_ends_ms = 3_000;
@@ -392,7 +392,7 @@ fn a_learner_whose_clock_is_ten_minutes_behind_does_not_enter() {
 /// The owners end the moves of a learner that gossip considers dead. Gossip never reports the death of a node that has
 /// not run yet, because nothing would end this belief.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_rumour_about_a_node_before_its_first_start_does_not_stop_its_moves() {
     check(|schedule| {
         schedule.operations.retain(|operation| operation.at_ms < 2_000);
@@ -406,7 +406,7 @@ fn a_rumour_about_a_node_before_its_first_start_does_not_stop_its_moves() {
 
 /// The cancelled join makes the lost node a member that is to leave. It can only be removed.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_node_that_is_lost_while_it_joins_is_removed_after_a_cancelled_plan() {
     let reports = check(|schedule| {
         schedule.operations.retain(|operation| operation.at_ms < 2_000);
@@ -418,7 +418,7 @@ fn a_node_that_is_lost_while_it_joins_is_removed_after_a_cancelled_plan() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_cluster_grows_and_shrinks_while_its_nodes_crash() {
     check(|schedule| {
         let workload = |id: u32| if id.is_multiple_of(3) { Action::Get } else { Action::Add };

@@ -5,7 +5,7 @@ use quoit_simulations::plan::{Kind, Profile};
 use crate::reports::{checks, play_seed, play_seeds, totals};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn objects_are_whole_and_listed_and_their_space_returns() {
     let mut reports = play_seeds([8, 43], Profile::Only(Kind::Objects));
     reports.push(play_seed(1, Profile::Only(Kind::Codes)));

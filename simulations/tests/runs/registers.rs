@@ -8,7 +8,7 @@ use crate::reports::{checks, play_seed, play_seeds, totals};
 const LINES: u8 = 25;
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn changes_of_register_tables_form_one_line() {
     let seeds = 40;
     let reports = play_seeds(0..seeds, Profile::Only(Kind::Registers));
@@ -22,7 +22,7 @@ fn changes_of_register_tables_form_one_line() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn repair_of_a_reserved_key_may_put_hybrid_time_ahead_once() {
     play_seed(60_011_804, Profile::Wide);
 }

@@ -129,7 +129,7 @@ const SEEDS_OF_KINDS: [(Kind, u64, &str); 8] = [
 ];
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn seeds_of_special_kinds_that_once_failed_keep_every_invariant() {
     for (kind, seed, why) in SEEDS_OF_KINDS {
         let report = run(&plan::draw(seed, Profile::Only(kind)), false);
@@ -138,7 +138,7 @@ fn seeds_of_special_kinds_that_once_failed_keep_every_invariant() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn seeds_that_once_failed_keep_every_invariant() {
     for (seed, why) in SEEDS {
         let report = run(&plan::draw(seed, Profile::Swarm), false);
@@ -206,7 +206,7 @@ fn a_read_includes_a_write_that_was_just_acknowledged() {
 /// nodes are hours old when they are delivered, and floors have passed them. Nothing that was
 /// deleted may come back.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn hints_that_are_hours_old_bring_no_deleted_data_back() {
     const MINUTE_MS: u64 = 60_000;
     let minutes = 200;

@@ -5,7 +5,7 @@ use quoit_simulations::plan::{Kind, Profile};
 use crate::reports::{checks, play_seed, play_seeds, totals};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn transactions_take_effect_wholly_once_and_in_a_serial_order() {
     let reports = play_seeds([0, 4], Profile::Only(Kind::Transactions));
     let counts = totals(&reports, |it| &it.transactions);
@@ -17,7 +17,7 @@ fn transactions_take_effect_wholly_once_and_in_a_serial_order() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_commit_may_be_seen_after_the_next_call_of_its_id() {
     play_seed(81_000_887, Profile::Wide);
 }

@@ -5,7 +5,7 @@ use quoit_simulations::plan::{self, Kind, Profile};
 use crate::reports::{play, play_seed};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn volumes_are_prefixes_of_their_writes_beside_a_table_over_its_quota() {
     let mut schedule = plan::draw(3, Profile::Only(Kind::Volumes));
     schedule.extras.tenant_rate = Some(5);
@@ -18,7 +18,7 @@ fn volumes_are_prefixes_of_their_writes_beside_a_table_over_its_quota() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_pass_that_is_behind_leaves_time_for_changes_of_the_catalog() {
     play_seed(202_701_010_340, Profile::Wide);
 }

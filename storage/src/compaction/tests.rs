@@ -173,7 +173,7 @@ fn files_are_cut_at_round_tokens_and_inside_a_partition_only_when_they_are_full(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn steady_writes_cost_few_rewrites_few_runs_and_little_space() {
     const FLUSH_BYTES: u64 = 128 << 20;
     const FLUSHES: u64 = 1_500;
@@ -192,7 +192,7 @@ fn steady_writes_cost_few_rewrites_few_runs_and_little_space() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn compactions_that_fall_behind_do_not_neglect_the_base() {
     const FLUSH_BYTES: u64 = 128 << 20;
     let data_bytes = 500 * FLUSH_BYTES;

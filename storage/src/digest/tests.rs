@@ -103,7 +103,7 @@ fn digests_do_not_depend_on_version_vectors() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn digests_with_too_many_buckets_merge_neighbouring_ones() {
     let mut digests = Digests::default();
     let key = |leaf: u64| StoredKey::new(Token(leaf << 48), TableId(1), b"k", b"").expect("short");
@@ -174,7 +174,7 @@ proptest! {
 
 /// After any changes, the leaves match the current sets, under every floor.
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn a_leaf_combines_the_digests_of_its_keys_under_every_floor(
         steps in prop::collection::vec((0u64..6, 0u64..5, 0u64..5, 0u8..4), 0..40), floor in 0u64..12,
     ) {
@@ -209,7 +209,7 @@ proptest! {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn tables_go_back_to_the_shared_leaves_before_their_buckets_stop_garbage_collection() {
     let (mut digests, vnodes) = (Digests::default(), VnodeCount::DEFAULT);
     let (tables, placement) = ((1..=9).map(TableId), Placement::new(3));

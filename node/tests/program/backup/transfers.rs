@@ -34,7 +34,7 @@ fn totals(client: &blocking::Client) -> [i64; 2] {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_snapshot_made_during_transfers_restores_to_the_right_total() {
     let up = cluster().nodes(4).start();
     for table in TABLES {

@@ -84,7 +84,7 @@ async fn programs_use_tables_and_items_through_any_node() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 async fn pages_and_batches_end_at_their_sizes() {
     let nodes = cluster().start();
     let sdk = Sdk::of(&nodes);

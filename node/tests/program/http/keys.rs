@@ -276,7 +276,7 @@ async fn wrong_requests_get_the_right_status_and_problem() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 async fn requests_succeed_while_another_node_is_dead() {
     let nodes = cluster().start();
     nodes.table("plain", "").await;

@@ -241,7 +241,7 @@ async fn traced_requests_export_spans_of_every_node_without_keys_or_values() {
 
 /// One node's collector accepts connections but never answers. Another node's collector does not exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 async fn requests_succeed_if_the_collector_hangs_or_is_unreachable() {
     let hanging = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let hanging_address = hanging.local_addr().expect("it is bound");

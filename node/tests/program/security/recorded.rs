@@ -62,7 +62,7 @@ fn a_change_holds_on_open_connections_in_all_datacenters_when_its_command_ends()
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_change_holds_at_the_ports_of_all_shards() {
     let cluster = Cluster(cluster().datacenters(3).start()).with_carts();
     cluster.fails("shop", "shards 2 --yes", 5, "admin is needed");

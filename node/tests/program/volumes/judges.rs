@@ -13,7 +13,7 @@ const FIO: &str = "fio --ioengine=nbd --uri=$URI --rw=randwrite --iodepth=16 --v
 const JOBS: &str = "--name=small --offset=64M --size=4M --bs=4k --fsync=32 --name=mixed --offset=96M --size=16M --bsrange=512-256k";
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn real_clients_find_their_data_although_nodes_and_the_server_are_killed() {
     if !has_programs("real clients of NBD", &["qemu-img", "nbdcopy", "fio", "e2fsck"]) {
         return;

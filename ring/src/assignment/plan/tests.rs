@@ -111,7 +111,7 @@ proptest! {
     #![proptest_config(proptest::test_runner::Config::with_cases(200))]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn every_law_holds_after_any_change(
         old in prop::collection::btree_map(1u64..30, (0usize..6, 1u32..5), 1..16),
         new in prop::collection::btree_map(1u64..30, (0usize..6, 1u32..5), 1..16),

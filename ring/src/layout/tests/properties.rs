@@ -290,7 +290,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn any_sequence_of_valid_changes_keeps_replicas_numbers_and_ids(
         owners in 1u8..4,
         attempts in prop::collection::vec(attempt(), 1..120),
@@ -299,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn if_datacenters_count_separately_each_that_stays_has_its_seats_after_a_plan(
         replication in 1u8..4,
         attempts in prop::collection::vec(attempt(), 1..120),

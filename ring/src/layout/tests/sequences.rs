@@ -359,7 +359,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, max_shrink_iters: 300, ..ProptestConfig::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn replicas_clients_levels_racks_and_voters_are_right_after_any_changes(
         racks in prop::collection::vec(prop::collection::vec(0_u64..3, 1..7), 1..4),
         is_single in any::<bool>(),

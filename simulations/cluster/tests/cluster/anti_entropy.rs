@@ -41,7 +41,7 @@ fn expect_equal(world: &mut World, table: TableId, keys: &[&str]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replica_that_was_away_gets_what_it_missed_without_a_read() {
     for policy in POLICIES {
         let (mut world, table) = world(1, policy);
@@ -105,7 +105,7 @@ fn exchanges_transfer_out_of_line_values_with_their_sets() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn replicas_become_equal_despite_crashes_and_writes_during_exchanges() {
     for seed in 10..20 {
         let (mut world, table) = world(seed, POLICIES[seed as usize % 2]);
@@ -178,7 +178,7 @@ fn bytes_of_one_exchange(world: &mut World) -> usize {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn an_exchange_of_nearly_equal_replicas_sends_few_bytes() {
     fn seldom(config: &mut CoreConfig) {
         config.repair_interval_ms = if config.node == NodeId(1) { 20_000 } else { 0 };

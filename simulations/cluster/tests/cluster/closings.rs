@@ -150,7 +150,7 @@ fn a_datacenter_leaves_and_the_others_have_all_writes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
     let (mut world, table) = world(3, 256, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 40, Level::Quorum);
@@ -169,7 +169,7 @@ fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
     for is_majority_lost in [false, true] {
         let (mut world, table) = world(3, 8, ConflictPolicy::Latest);
@@ -199,7 +199,7 @@ fn a_burnt_datacenter_is_removed_while_the_other_one_serves_its_local_levels() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn after_an_accepted_loss_the_living_owners_rebuild_a_damaged_key() {
     for (replication, intact) in [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)] {
         let options = TableOptions { replication, ..options(ConflictPolicy::Register) };

@@ -86,7 +86,7 @@ fn write_and_delete(world: &mut World, table: TableId, name: &'static str) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_virtual_node_is_settled_while_the_owners_of_others_change() {
     let (mut world, table) =
         World::with(2, 3, repair_seldom).and_table(options(ConflictPolicy::Siblings));
@@ -226,7 +226,7 @@ fn writes_held_for_the_seats_of_a_dead_member_do_not_delay_those_for_moved_seats
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_member_that_is_to_leave_hands_over_siblings_of_the_maximum_size() {
     let (mut world, table, primaries, holder) = with_stand_in(5, 3);
     let value = "v".repeat((4 << 20) - 1_000);

@@ -31,7 +31,7 @@ fn is_filled(world: &World, id: NodeId) -> bool {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn crashes_and_power_failures_do_not_look_like_a_loss() {
     for seed in 0..30 {
         let nodes = if seed % 3 == 0 { 5 } else { 3 };
@@ -138,7 +138,7 @@ fn a_wiped_node_is_refilled_and_counts_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_continues_after_a_crash() {
     for seed in 0..20 {
         let (mut world, table) = world(seed, 3, POLICIES[seed as usize % 2]);
@@ -160,7 +160,7 @@ fn a_refill_continues_after_a_crash() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn an_older_copy_of_a_disk_is_detected_and_refilled() {
     for (policy, restarts) in POLICIES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let (mut world, table) = world(3, 3, policy);
@@ -349,13 +349,13 @@ fn check_records(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_voter_that_lost_its_votes_does_not_cause_two_records_of_one_version() {
     check_records(0..50);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_voter_that_lost_its_votes_causes_no_second_record_in_many_runs() {
     check_records(50..300);
 }

@@ -83,7 +83,7 @@ fn each_level_succeeds_with_exactly_the_replicas_that_it_needs() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn during_a_cut_local_levels_go_on_and_others_name_the_datacenter() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = world(2, policy, repair_often);

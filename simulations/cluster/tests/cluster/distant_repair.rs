@@ -30,7 +30,7 @@ fn exchanges(world: &mut World, milliseconds: u64) -> [Vec<(NodeId, NodeId)>; 2]
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn exchanges_within_a_datacenter_and_between_two_have_intervals_of_their_own() {
     let mut world = world(1, |config| {
         config.repair_interval_ms = 2_000;
@@ -66,7 +66,7 @@ fn regular_exchanges_between_datacenters_can_be_switched_off() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_turns_to_another_datacenter_if_the_disk_of_a_neighbour_hangs() {
     let mut world = world(5, |config| config.repair_interval_ms = 2_000);
     world.run_ms(3_000);

@@ -28,7 +28,7 @@ fn refill_under_load(world: &mut World, id: NodeId, table: TableId) -> f64 {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_under_load_ends_within_the_calculated_time_and_its_rate_survives_a_restart() {
     let mut world = World::with(1, 3, |config| {
         config.repair_interval_ms = 60_000;

@@ -68,7 +68,7 @@ fn a_node_that_starts_with_a_wrong_clock_follows_the_clocks_of_its_peers() {
 
 /// Two clocks do not show which of them is wrong, but each node remembers the time from before the jump.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_jumping_clock_expires_nothing_early_while_only_two_nodes_are_up() {
     for skew_ms in [WRONG_MS, -WRONG_MS] {
         let (mut world, table) = World::with_table(3, 3, options(ConflictPolicy::Latest));
@@ -126,7 +126,7 @@ fn lives(world: &mut World, id: NodeId, table: TableId, time: &mut HybridTime) -
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_value_that_has_expired_for_a_session_does_not_return_at_a_node_with_a_slower_clock() {
     for seed in 0..20 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Latest));
@@ -171,7 +171,7 @@ fn a_clock_that_jumps_back_and_forth_brings_no_expired_value_back() {
 
 /// Floors are hybrid times, which follow the fastest clock, but values expire by the corrected clock.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_value_is_garbage_collected_early_because_one_clock_is_ahead() {
     let (mut world, table) =
         World::with(6, 3, repair_seldom).and_table(options(ConflictPolicy::Latest));
@@ -196,7 +196,7 @@ fn no_value_is_garbage_collected_early_because_one_clock_is_ahead() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_expiry_that_a_write_states_is_kept_to_the_millisecond_also_by_forwarded_writes() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let brief = TableOptions { ttl_ms: Some(MINUTE_MS), ..options(policy) };
@@ -242,7 +242,7 @@ fn a_write_that_expires_in_the_past_replaces_values_and_leaves_none() {
 
 /// A restart puts hybrid time several seconds ahead of the clocks.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_value_expires_early_or_late_after_a_restart_while_all_clocks_are_right() {
     const TTL_MS: u64 = 3_000;
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {

@@ -317,31 +317,31 @@ fn check_disks(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn in_a_siblings_table_every_acknowledged_write_is_present_or_replaced() {
     check(ConflictPolicy::Siblings, 0..20);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn in_a_latest_table_reads_include_every_earlier_write_and_never_go_back() {
     check(ConflictPolicy::Latest, 1_000..1_020);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn in_a_register_table_reads_include_every_earlier_write_and_never_go_back() {
     check(ConflictPolicy::Register, 2_000..2_020);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn failing_disks_lose_no_acknowledged_write() {
     check_disks(0..4);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn acknowledged_writes_survive_faults_in_many_runs() {
     check(ConflictPolicy::Siblings, 20..120);
     check(ConflictPolicy::Latest, 1_020..1_120);
@@ -350,7 +350,7 @@ fn acknowledged_writes_survive_faults_in_many_runs() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn one_seed_gives_one_trace() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let trace = |seed| {

@@ -57,7 +57,7 @@ fn check_deleted(world: &mut World, table: TableId, what: &str) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_deleted_value_does_not_return_with_an_older_copy_of_a_disk() {
     for policy in POLICIES {
         for seed in 0..3 {
@@ -69,7 +69,7 @@ fn a_deleted_value_does_not_return_with_an_older_copy_of_a_disk() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_deleted_value_does_not_return_while_one_node_runs_the_last_release() {
     for policy in POLICIES {
         for released in [1, 2, 3].map(node) {

@@ -181,7 +181,7 @@ impl Run {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn two_commands_create_one_cluster_although_messages_are_lost_and_nodes_crash() {
     for seed in 0..30 {
         let mut run = Run::new(seed, 3 + seed as usize % 3);

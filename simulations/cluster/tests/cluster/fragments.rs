@@ -56,7 +56,7 @@ fn wipe(world: &mut World, id: NodeId) -> Marks {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_wiped_member_counts_as_refilling_until_its_latest_marks_are_cleared() {
     let mut world = World::sized(1, 6, 8, often);
     let (seat, table, owner) = with_fragments(&mut world);
@@ -89,7 +89,7 @@ fn a_marked_seat_does_not_count_for_a_snapshot_and_its_mark_ends_with_the_bucket
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_fragment_moves_with_its_seat_and_a_dead_source_leaves_a_mark() {
     for is_dead in [false, true] {
         let mut world = World::sized(3, 6, 8, often);
@@ -224,7 +224,7 @@ fn a_cancelled_removal_lets_no_seat_move_without_its_fragments() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_scrub_deletes_the_fragments_of_a_former_seat() {
     let mut world = World::sized(9, 7, 1, |config| {
         (config.scrub_period_ms, config.leftover_ms) = (60_000, 600_000)

@@ -58,7 +58,7 @@ fn busy_keys() -> impl Iterator<Item = &'static str> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_write_ends_as_unknown_while_its_datacenter_leaves() {
     let cases = [
         (ConflictPolicy::Latest, Level::Quorum),
@@ -75,7 +75,7 @@ fn no_write_ends_as_unknown_while_its_datacenter_leaves() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_write_of_a_busy_register_ends_as_unknown_while_its_coordinator_changes() {
     for replication in [1, 3] {
         let options = TableOptions { replication, ..options(ConflictPolicy::Register) };

@@ -76,7 +76,7 @@ fn writes_that_a_dead_node_missed_are_counted_and_delivered() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn hints_are_delivered_despite_crashes_of_both_sides() {
     for seed in 10..30 {
         let (mut world, table) = world(seed, ConflictPolicy::Siblings, keep_hints);
@@ -214,7 +214,7 @@ fn a_draining_node_delivers_its_hints_even_if_clients_are_active() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn dropping_a_table_while_its_hints_are_delivered_closes_no_connection() {
     let mut delivered = 0;
     for seed in 0..60 {

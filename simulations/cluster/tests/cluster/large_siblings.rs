@@ -48,7 +48,7 @@ fn write_out_of_line(world: &mut World, table: TableId, letters: [&str; 3]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn concurrent_large_values_are_read_and_replaced_part_by_part() {
     let (mut world, table) =
         World::with(1, 3, repair_often).and_table(options(ConflictPolicy::Siblings));

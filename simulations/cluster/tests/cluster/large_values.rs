@@ -182,7 +182,7 @@ fn a_damaged_out_of_line_value_is_read_from_another_replica_and_rebuilt() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_read_does_not_fail_if_its_values_are_replaced_meanwhile() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = world(policy, 7);

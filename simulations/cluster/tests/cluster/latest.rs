@@ -5,7 +5,7 @@ use quoit_ring::{ConflictPolicy, Level, TableOptions};
 use crate::world::{Put, World, node, options, put, values};
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_write_that_began_after_another_was_acknowledged_wins_whatever_the_clocks_say() {
     for seed in 0..20 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Latest));
@@ -43,7 +43,7 @@ fn a_write_with_a_lower_dot_than_that_of_a_fast_clock_is_sent_again_above_it() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn competing_writers_all_finish() {
     for seed in 0..100 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Latest));

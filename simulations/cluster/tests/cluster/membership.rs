@@ -59,7 +59,7 @@ fn live(world: &mut World, id: NodeId, table: TableId, key: &str) -> Option<Vec<
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_seat_moves_to_another_member_and_back_while_clients_write() {
     for policy in POLICIES {
         let (mut world, table) = world(1, policy);
@@ -104,7 +104,7 @@ fn a_seat_moves_to_another_member_and_back_while_clients_write() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_others_get_the_seats_of_a_member_that_leaves_or_is_dead() {
     for is_dead in [false, true] {
         let (mut world, table) = world(2, ConflictPolicy::Siblings);
@@ -135,7 +135,7 @@ fn the_others_get_the_seats_of_a_member_that_leaves_or_is_dead() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_write_is_lost_if_a_node_loses_its_disk_during_a_move() {
     // The node that loses its disk: the position of an owner in the preference list, or `None` for the learner.
     for (seed, lost) in (10..).zip([Some(0), Some(2), None]) {
@@ -196,7 +196,7 @@ fn a_learner_has_the_floor_of_the_owners_before_it_counts() {
 
 /// Concurrent writes may leave siblings that are too large for one message. They are sent in several messages.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn siblings_that_are_too_large_for_a_message_move_too() {
     let (mut world, table) = world(4, ConflictPolicy::Siblings);
     let key = named(0);

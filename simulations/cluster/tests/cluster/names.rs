@@ -144,7 +144,7 @@ fn an_outdated_contact_gives_no_id() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn claims_at_the_same_time_get_different_ids_although_members_crash() {
     for seed in 0..8 {
         let (mut world, _) = cluster(seed, &["a", "b", "c"]);

@@ -42,7 +42,7 @@ fn accept_losses(world: &mut World, nodes: &[u64]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_second_datacenter_joins_while_clients_write() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let (mut world, table) = world(1, &["west"; 3], policy);
@@ -66,7 +66,7 @@ fn a_second_datacenter_joins_while_clients_write() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_datacenter_that_was_added_half_way_is_completed_or_leaves_again() {
     for is_completed in [true, false] {
         let (mut world, table) = world(2, &["west"; 3], ConflictPolicy::Latest);
@@ -105,7 +105,7 @@ fn a_datacenter_that_was_added_half_way_is_completed_or_leaves_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_member_is_replaced_within_its_datacenter() {
     for is_dead in [false, true] {
         let (mut world, table) = world(3, &WEST_AND_EAST, ConflictPolicy::Latest);
@@ -140,7 +140,7 @@ fn a_member_is_replaced_within_its_datacenter() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
     let (mut world, table) = world(4, &WEST_AND_EAST, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 4, table, 40, Level::EachQuorum);
@@ -157,7 +157,7 @@ fn a_datacenter_is_removed_although_one_of_its_members_dies_meanwhile() {
 
 /// No move takes the seats of the removed member.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_new_datacenter_replaces_one_with_a_removed_member() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
         let (mut world, table) = world(1, &["west"; 3], policy);
@@ -180,7 +180,7 @@ fn replace_west_without_node_3(world: &mut World) {
 
 /// The removed member may hold a state under the promised ballot, which `quoit cancel` would bring back.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_new_seat_beside_a_removed_member_gets_no_state_that_a_promise_forbids() {
     let world = World::placed(1, &["west"; 3], 8, repair_seldom);
     let (mut world, table) = world.and_table(options(ConflictPolicy::Register));
@@ -215,7 +215,7 @@ fn a_new_seat_beside_a_removed_member_gets_no_state_that_a_promise_forbids() {
 
 /// After the loss of half of the members, in both datacenters, new ones take their places.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_cluster_is_complete_again_after_half_of_its_members_are_lost_in_both_datacenters() {
     for has_restarted in [false, true] {
         let (mut world, table) = world(5, &WEST_AND_EAST, ConflictPolicy::Latest);
@@ -252,7 +252,7 @@ fn a_cluster_is_complete_again_after_half_of_its_members_are_lost_in_both_datace
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn another_datacenter_takes_the_place_of_one_that_has_burnt_with_most_voters() {
     let (mut world, table) = world(6, &WEST_AND_EAST, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 40, Level::EachQuorum);
@@ -283,7 +283,7 @@ fn members_do_not_leave_the_first_datacenter_too_small_while_the_second_one_join
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_first_of_three_datacenters_gives_up_its_majority_of_the_voters() {
     let (mut world, _) = world(21, &["west"; 5], ConflictPolicy::Latest);
     for members in [[(6, "east"), (7, "east")], [(8, "north"), (9, "north")]] {

@@ -33,7 +33,7 @@ fn lost(world: &mut World, id: u64, table: TableId) -> usize {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_read_misses_writes_that_one_replica_lost_in_a_power_failure() {
     let mut total = 0;
     for seed in 0..5 {

@@ -66,7 +66,7 @@ fn is_done(world: &mut World, at: NodeId, change: &ChangeKey) -> bool {
 /// The third replica has promised the ballots of both clients. After its power failure, it reaches only the node with the
 /// earlier ballot for a while.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_condition_has_one_winner_although_a_replica_loses_its_power() {
     for seed in 0..4 {
         let (mut world, table) = world(seed);

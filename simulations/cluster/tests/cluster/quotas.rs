@@ -57,7 +57,7 @@ fn assert_near([limited, other]: [usize; 2], expected: [usize; 2]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_table_gets_its_rate_by_size_and_also_while_a_member_is_down_and_others_get_all() {
     let mut world = World::new(1, 3);
     let tables = tables(&mut world, ConflictPolicy::Latest, &[RATE]);
@@ -69,7 +69,7 @@ fn a_table_gets_its_rate_by_size_and_also_while_a_member_is_down_and_others_get_
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn each_datacenter_has_the_whole_rate() {
     let mut world = World::placed(1, &WEST_AND_EAST, 8, |_| {});
     let tables = tables(&mut world, ConflictPolicy::Latest, &[RATE]);
@@ -109,7 +109,7 @@ fn creation_of_volumes(name: &str) -> ChangeTables {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn throttled_pieces_do_not_hold_back_the_cuts_of_their_volumes() {
     let mut world = World::new(1, 3);
     let tables = volumes(&mut world, &[RATE]);
@@ -162,7 +162,7 @@ fn limit_prefix(world: &mut World, changes: &[QuotaChange]) -> Result<(), String
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_tables_of_a_prefix_share_its_rate() {
     let mut world = World::new(1, 3);
     world.form();

@@ -149,7 +149,7 @@ fn the_others_are_repaired_with_what_a_late_replica_holds() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn reads_succeed_although_one_replica_is_full() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         for seed in 0..10 {

@@ -63,7 +63,7 @@ fn attack(world: &mut World) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_version_of_the_record_ever_has_two_contents() {
     for seed in 0..300 {
         let mut world = World::new(seed, if seed % 3 == 0 { 5 } else { 3 });

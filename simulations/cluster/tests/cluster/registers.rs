@@ -187,7 +187,7 @@ impl Client {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn of_many_clients_that_create_a_key_one_succeeds() {
     for seed in 0..20 {
         let mut client = Client::new(seed, 3);
@@ -247,7 +247,7 @@ fn a_node_that_gets_the_first_attempt_late_does_not_make_the_change_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn additions_count_once_although_messages_are_lost() {
     for seed in 0..20 {
         let mut client = Client::new(seed, 3);
@@ -274,7 +274,7 @@ fn additions_count_once_although_messages_are_lost() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_change_whose_coordinator_dies_at_any_moment_is_made_or_not_for_all_clients() {
     for after_us in (0..12_000).step_by(500) {
         let mut client = Client::new(after_us, 3);
@@ -293,7 +293,7 @@ fn a_change_whose_coordinator_dies_at_any_moment_is_made_or_not_for_all_clients(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn reads_never_go_back_after_the_coordinator_of_a_write_has_died() {
     for after_us in (0..6_000).step_by(250) {
         let mut client = Client::new(after_us, 3);
@@ -369,7 +369,7 @@ fn check_rivals(fail: fn(&mut World, NodeId)) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replica_keeps_its_promises_when_it_restarts() {
     check_rivals(|world, third| {
         world.restart(third, true);
@@ -377,7 +377,7 @@ fn a_replica_keeps_its_promises_when_it_restarts() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replica_that_loses_its_disk_with_its_promises_lets_no_second_client_succeed() {
     check_rivals(|world, third| {
         world.wipe(third);
@@ -388,7 +388,7 @@ fn a_replica_that_loses_its_disk_with_its_promises_lets_no_second_client_succeed
 
 /// With N = 2, no round succeeds before both replicas count. But each one asks the empty replica for a promise.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn one_of_two_replicas_is_refilled_although_clients_ask_for_its_keys_all_the_time() {
     let names = ["a", "b", "c"];
     for seed in 0..3 {
@@ -422,7 +422,7 @@ fn one_of_two_replicas_is_refilled_although_clients_ask_for_its_keys_all_the_tim
 
 /// Nobody knows what only the two had. But they must not count without what the third one has.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn two_replicas_have_copied_the_third_one_before_an_operator_accepts_their_loss() {
     let mut client = Client::new(1, 5);
     let value = client.put("k", "v");
@@ -450,7 +450,7 @@ fn two_replicas_have_copied_the_third_one_before_an_operator_accepts_their_loss(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replica_moves_although_clients_ask_for_held_locks_all_the_time() {
     let mut client = Client::new(1, 4);
     let names = neighbours(&client.world, 3);
@@ -481,7 +481,7 @@ fn a_replica_moves_although_clients_ask_for_held_locks_all_the_time() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn changes_are_exact_while_a_replica_moves_to_another_node() {
     for seed in 0..4 {
         let mut client = Client::new(seed, 4);

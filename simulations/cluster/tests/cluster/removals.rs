@@ -43,7 +43,7 @@ pub fn by_voters(world: &World) -> ([u64; 3], [u64; 3]) {
 /// The lease of a restarted replica forbids it to merge the state, and the living replicas are no majority. The replica
 /// that lags is the driver in some virtual nodes, and another owner in the others.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_lost_datacenter_is_removed_although_a_replica_lags_in_a_register_table() {
     let (mut world, table) =
         World::placed(3, &WEST_AND_EAST, 8, often).and_table(options(ConflictPolicy::Register));
@@ -90,14 +90,14 @@ fn finish_with_all_keys(mut world: World, table: TableId) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_former_owner_gets_a_virtual_node_back_from_a_removed_member() {
     let (world, table) = with_keys_at_former_owners();
     finish_with_all_keys(world, table);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_former_owner_keeps_the_only_copy_if_its_move_is_cancelled() {
     let (mut world, table) = with_keys_at_former_owners();
     world.change_members(node(1), MembersChange::Cancel);
@@ -109,7 +109,7 @@ fn a_former_owner_keeps_the_only_copy_if_its_move_is_cancelled() {
 
 /// Some virtual nodes have lost their owners in the datacenter that was leaving, and all their other owners are dead.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_datacenter_that_was_leaving_gets_its_seats_back_when_the_other_one_is_lost() {
     let mut world = World::placed(2, &WEST_AND_EAST, 128, repair_often);
     world.form();
@@ -145,7 +145,7 @@ fn an_accepted_loss_survives_a_restart_of_the_learner() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn held_writes_reach_the_owners_in_a_table_with_a_number_for_each_datacenter() {
     for write_level in [Level::Quorum, Level::LocalQuorum, Level::EachQuorum, Level::All] {
         let mut world = World::placed(7, &WEST_AND_EAST, 8, |config: &mut CoreConfig| {
@@ -282,7 +282,7 @@ pub fn at(world: &World) -> quoit_core::Now {
 
 /// Three of five replicas are intact, so they have every state that a majority has accepted.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_dead_member_and_a_wiped_one_need_no_accepted_loss_with_five_replicas() {
     let mut world = World::sized(1, 6, 8, often);
     world.form();

@@ -42,7 +42,7 @@ fn disturb(world: &mut World, record: &mut ClusterRecord) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn requests_succeed_and_writes_are_performed_once_while_configurations_change() {
     for seed in 0..40 {
         let policy = if seed % 2 == 0 { ConflictPolicy::Siblings } else { ConflictPolicy::Latest };

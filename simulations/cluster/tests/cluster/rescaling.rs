@@ -85,7 +85,7 @@ fn check_stores(world: &mut World, table: TableId, keys: &[&str]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_table_goes_from_three_replicas_to_five_and_back_beside_other_tables() {
     for (seed, policy) in (1..).zip(POLICIES) {
         let (mut world, table) = World::sized(seed, 6, 4, often).and_table(options(policy));
@@ -142,7 +142,7 @@ fn a_new_replica_counts_only_once_it_has_the_keys() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_replicas_that_stay_get_what_only_the_others_had() {
     for policy in POLICIES {
         let (mut world, table) =
@@ -162,7 +162,7 @@ fn the_replicas_that_stay_get_what_only_the_others_had() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replica_that_has_lost_the_table_does_not_trust_its_next_placement() {
     let (mut world, table) =
         World::sized(3, 5, 1, often).and_table(options(ConflictPolicy::Latest));
@@ -276,7 +276,7 @@ fn no_keys_are_rewritten_while_a_disk_is_nearly_full() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_cancelled_change_is_taken_back() {
     let (mut world, table) =
         World::sized(5, 5, 4, often).and_table(options(ConflictPolicy::Register));
@@ -293,7 +293,7 @@ fn a_cancelled_change_is_taken_back() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_dead_member_is_replaced_while_n_changes() {
     let (mut world, table) =
         World::sized(6, 6, 4, often).and_table(options(ConflictPolicy::Register));
@@ -313,7 +313,7 @@ fn a_dead_member_is_replaced_while_n_changes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_drop_ends_the_change_and_the_next_table_follows() {
     let mut world = World::sized(7, 4, 4, often);
     world.form();
@@ -330,7 +330,7 @@ fn a_drop_ends_the_change_and_the_next_table_follows() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn each_datacenter_gets_its_own_number() {
     let mut world = World::placed(8, &WEST_AND_EAST, 4, often);
     world.form();

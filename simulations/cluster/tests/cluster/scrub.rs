@@ -52,7 +52,7 @@ fn expect_whole(world: &mut World, table: TableId, keys: &[&str]) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn keys_hidden_by_damage_are_rebuilt_without_a_read() {
     for policy in POLICIES {
         let (mut world, table, keys) = world(1, policy);

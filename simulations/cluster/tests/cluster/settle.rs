@@ -58,7 +58,7 @@ fn write_back(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn deleted_data_is_garbage_collected_and_does_not_return() {
     for policy in POLICIES {
         let (mut world, table) = world(1, policy);
@@ -93,7 +93,7 @@ fn deleted_data_is_garbage_collected_and_does_not_return() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn deletions_are_kept_until_an_absent_replica_has_seen_them() {
     for policy in POLICIES {
         let (mut world, table) = world(2, policy);
@@ -125,7 +125,7 @@ fn deletions_are_kept_until_an_absent_replica_has_seen_them() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn expired_values_are_garbage_collected() {
     let (mut world, table) = world(3, ConflictPolicy::Latest);
     let short = Put { level: Some(Level::All), ttl_ms: Some(5_000), ..put("short", "v") };
@@ -141,7 +141,7 @@ fn expired_values_are_garbage_collected() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn settled_time_advances_after_a_restart_during_a_round() {
     let (mut world, table) = world(4, ConflictPolicy::Siblings);
     write_and_delete(&mut world, table, "k");
@@ -202,7 +202,7 @@ fn a_promise_counts_although_the_node_was_asked_again_before_it_answered() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn settled_time_advances_while_tables_are_created_and_dropped() {
     let (mut world, table) = world(6, ConflictPolicy::Latest);
     write_and_delete(&mut world, table, "k");
@@ -256,7 +256,7 @@ fn floor_of(world: &mut World, at: NodeId, name: &str) -> HybridTime {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refilled_replica_has_the_floor_of_the_others_before_it_counts() {
     for policy in POLICIES {
         let (mut world, table) = world(8, policy);
@@ -292,7 +292,7 @@ fn a_refilled_replica_has_the_floor_of_the_others_before_it_counts() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn replicas_that_are_refilled_together_do_not_bring_deleted_data_back() {
     for seed in 0..4 {
         let policy = POLICIES[seed as usize % 2];
@@ -367,7 +367,7 @@ fn beside_a_deleted_one(configure: fn(&mut CoreConfig)) -> (World, TableId, Tabl
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn damage_beside_garbage_does_not_keep_it_from_being_collected() {
     for configure in [repair_seldom, repair_and_scrub] {
         let (mut world, ..) = beside_a_deleted_one(configure);
@@ -396,7 +396,7 @@ fn damage_beside_garbage_does_not_keep_it_from_being_collected() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn garbage_that_was_skipped_during_a_refill_is_collected_afterwards() {
     // Without regular exchanges, a node neither leads rounds nor collects garbage.
     let (mut world, table) = World::with_table(11, 3, options(ConflictPolicy::Latest));

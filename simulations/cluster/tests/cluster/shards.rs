@@ -64,7 +64,7 @@ fn incarnations(world: &World, id: NodeId) -> Vec<Option<u64>> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_split_keeps_all_keys_and_is_no_loss_of_data() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
         let (mut world, table) = World::with_table(1, 3, options(policy));
@@ -147,7 +147,7 @@ fn a_disk_from_before_a_split_is_recognised_and_refilled() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_loss_of_one_shard_leaves_the_others_trusted() {
     let (mut world, table) =
         World::with(6, 3, repair_often).and_table(options(ConflictPolicy::Latest));

@@ -104,7 +104,7 @@ fn a_deletion_and_a_concurrent_write_are_both_kept() {
 
 /// Each coordinator enforces the limit only for its own writes. Merged, the siblings may exceed the size of a message.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn siblings_too_large_for_one_message_are_read_in_part_and_cannot_grow() {
     let (mut world, table) = world(7);
     for id in [1, 2, 3].map(node) {

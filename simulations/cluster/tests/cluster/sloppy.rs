@@ -124,7 +124,7 @@ fn a_key_stays_small_after_many_writes_by_a_fallback() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn no_write_by_a_fallback_erases_another_one() {
     const VALUES: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
     for seed in 20..50 {
@@ -159,7 +159,7 @@ fn no_write_by_a_fallback_erases_another_one() {
 
 /// Siblings of the maximum size fit into one message. A fallback refuses what would not.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn all_large_siblings_that_fallbacks_have_acknowledged_reach_the_primaries() {
     let (mut world, table, primaries) = world(6, ConflictPolicy::Siblings, true);
     let by = world.outsiders(table, "k")[0];
@@ -185,7 +185,7 @@ fn all_large_siblings_that_fallbacks_have_acknowledged_reach_the_primaries() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn large_writes_of_a_fallback_reach_their_primary_over_a_slow_link() {
     let (mut world, table, primaries) = world(7, ConflictPolicy::Siblings, true);
     let by = world.outsiders(table, "k")[0];

@@ -25,7 +25,7 @@ fn world(nodes: u64, policy: ConflictPolicy, keys: usize) -> (World, TableId) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn ten_keys_take_one_request_with_any_policy_and_any_number_of_nodes() {
     for (nodes, policy) in
         [(3, ConflictPolicy::Latest), (5, ConflictPolicy::Siblings), (4, ConflictPolicy::Register)]
@@ -40,7 +40,7 @@ fn ten_keys_take_one_request_with_any_policy_and_any_number_of_nodes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn spans_with_any_limit_have_each_live_key_once_and_in_order() {
     let (mut world, table) = world(3, ConflictPolicy::Latest, 200);
     for number in 0..20 {

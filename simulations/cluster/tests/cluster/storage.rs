@@ -50,7 +50,7 @@ fn status_reports_that_tables_cannot_be_flushed_until_they_can() {
 /// If a batch is not committed, peers may have its dots, but this node has lost them. Writes that the core has sent
 /// to its store before it knew must not claim these dots.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn writes_after_a_lost_batch_do_not_erase_it_on_other_replicas() {
     for seed in 0..60 {
         let (mut world, table) = World::with_table(seed, 3, options(ConflictPolicy::Siblings));

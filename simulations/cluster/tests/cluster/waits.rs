@@ -84,7 +84,7 @@ fn the_removal_of_a_lost_datacenter_names_an_owner_that_has_lost_data() {
 
 /// A damaged key is rebuilt from all other replicas, which is impossible before the plan has ended.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accepted() {
     for datacenters in [&["d"; 4][..], &WEST_AND_EAST] {
         for damaged in 0..2 {

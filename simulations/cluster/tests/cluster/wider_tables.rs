@@ -21,7 +21,7 @@ fn grown(members: u64) -> World {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_wider_table_has_all_its_replicas_at_once() {
     let at_one = TableOptions { write_level: Level::One, ..options(ConflictPolicy::Latest) };
     for of_table in [options(ConflictPolicy::Register), at_one] {

@@ -216,7 +216,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn random_steps_agree_with_the_model(
         codes in proptest::collection::vec(any::<(u8, u16, u16)>(), 1..100),
     ) {
@@ -261,7 +261,7 @@ fn a_scan_keeps_its_state_while_inserts_flushes_and_compactions_go_on() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn readers_see_whole_batches_during_inserts_flushes_and_compactions() {
     let directory = tempfile::tempdir().unwrap();
     let tables = Arc::new(open(directory.path()).0);

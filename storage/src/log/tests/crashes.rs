@@ -119,7 +119,7 @@ fn live_and_crash(seed: u64, ending: impl Fn(&TwinDisk, &mut Draw)) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn power_failures_with_torn_writes_lose_no_synced_record() {
     for seed in 0..400 {
         live_and_crash(seed, |_, _| {});
@@ -127,7 +127,7 @@ fn power_failures_with_torn_writes_lose_no_synced_record() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn failed_syncs_lose_no_synced_record() {
     for seed in 1000..1300 {
         live_and_crash(seed, |disk, draw| {
@@ -137,7 +137,7 @@ fn failed_syncs_lose_no_synced_record() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn full_disks_and_crashes_lose_no_synced_record() {
     for seed in 2000..2200 {
         live_and_crash(seed, |disk, draw| {

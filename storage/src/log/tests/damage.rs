@@ -8,7 +8,7 @@ fn reports(opened: &Opened) -> bool {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_file_that_is_cut_at_any_byte_is_reported() {
     let (pristine, written) = three_segments();
     for path in segment_paths(&pristine) {
@@ -28,7 +28,7 @@ fn a_file_that_is_cut_at_any_byte_is_reported() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn every_flipped_bit_is_reported_unless_it_is_in_unused_space() {
     let (pristine, written) = three_segments();
     for with_watermark in [true, false] {

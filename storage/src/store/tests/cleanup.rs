@@ -307,7 +307,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn digests_follow_the_data_through_counts_writes_masks_and_crashes(
         steps in prop::collection::vec((0..12_u8, 0..2_500_u64), 10..40),
     ) {

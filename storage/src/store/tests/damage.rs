@@ -132,7 +132,7 @@ fn the_store_that_is_damaged_here_reopens_clean_without_damage() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_flipped_bit_anywhere_is_reported_and_hides_no_loss() {
     let (rig, held) = lived_in();
     for path in rig.disk.paths() {
@@ -147,7 +147,7 @@ fn a_flipped_bit_anywhere_is_reported_and_hides_no_loss() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_zeroed_range_is_reported_and_hides_no_loss() {
     let (rig, held) = lived_in();
     for path in rig.disk.paths() {
@@ -173,7 +173,7 @@ fn is_cut_off(rig: &Rig, path: &str) -> bool {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_file_cut_short_or_removed_is_reported_and_hides_no_loss() {
     let (rig, held) = lived_in();
     for path in rig.disk.paths() {
@@ -190,7 +190,7 @@ fn a_file_cut_short_or_removed_is_reported_and_hides_no_loss() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn an_unreadable_sector_is_reported_and_hides_no_loss() {
     let (rig, held) = lived_in();
     for path in rig.disk.paths() {
@@ -231,7 +231,7 @@ fn a_missing_log_is_reported_even_if_nothing_was_ever_flushed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_crash_at_any_moment_of_a_start_with_damage_forgets_none_of_it() {
     let (rig, held) = lived_in();
     let logs = log_paths(&rig.disk);

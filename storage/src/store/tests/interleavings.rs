@@ -131,7 +131,7 @@ fn false_claim(story: &'static Story, function: &Function) -> Option<String> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn all_that_a_reader_claims_was_true_at_some_moment_of_the_read() {
     let pairs = STORIES.iter().flat_map(|story| FUNCTIONS.iter().map(move |it| (story, it)));
     let found: Vec<_> = pairs.filter_map(|(story, it)| false_claim(story, it)).collect();
@@ -139,7 +139,7 @@ fn all_that_a_reader_claims_was_true_at_some_moment_of_the_read() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_read_in_the_middle_of_a_commit_sees_the_store_before_it_or_after_it() {
     for (story, function) in STORIES.iter().flat_map(|it| FUNCTIONS.iter().map(move |f| (it, f))) {
         for step in 0..story.steps.len() {

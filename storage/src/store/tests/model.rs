@@ -360,7 +360,7 @@ proptest! {
     #![proptest_config(Config { cases: 96, ..Config::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn committed_writes_survive_every_crash(seed: u64, steps in steps()) {
         let mut model = Model::new(seed, Durability::Group);
         steps.into_iter().for_each(|step| model.step(step));
@@ -368,7 +368,7 @@ proptest! {
     }
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn periodic_durability_survives_a_kill(seed: u64, steps in steps()) {
         let mut model = Model::new(seed, Durability::Periodic);
         for step in steps {

@@ -268,7 +268,7 @@ fn values_may_come_before_their_set_and_are_removed_if_it_never_comes() {
 /// Damages each byte of the log in turn (within the values every 499th). The key must read as before or as
 /// unreadable, never with a wrong value.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_damaged_log_loses_no_value_silently() {
     let (key, mut rig) = (siblings_key(), rig());
     rig.apply(write_long(&key, VersionVector::default(), 1, 1));

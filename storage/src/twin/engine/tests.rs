@@ -27,7 +27,7 @@ fn the_twin_keeps_the_contract() {
 
 proptest! {
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn random_steps_agree_with_the_model(
         codes in proptest::collection::vec(any::<(u8, u16, u16)>(), 1..120),
     ) {

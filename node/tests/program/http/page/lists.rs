@@ -55,7 +55,7 @@ async fn a_browser_pages_both_ways_and_returns_to_its_place() {
 }
 
 #[tokio::test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 async fn a_browser_waits_for_the_rate_of_a_table() {
     let Some(program) = browser::installed("the web page under a quota") else { return };
     let nodes = cluster().nodes(1).start();

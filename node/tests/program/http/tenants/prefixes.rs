@@ -10,7 +10,7 @@ use super::run;
 use crate::cluster;
 
 #[tokio::test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 async fn the_tables_and_buckets_of_a_prefix_get_full_together_and_take_data_again() {
     let up = cluster().nodes(1).start();
     run(&up, "tables create books-stock");

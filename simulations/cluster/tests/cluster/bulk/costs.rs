@@ -18,7 +18,7 @@ fn assert_follows_the_difference(read_bytes: impl Fn(usize, usize) -> u64) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn repairing_100_keys_costs_the_same_in_a_larger_store_also_after_restarts() {
     assert_follows_the_difference(|keys, partitions| {
         let mut bulk = Bulk::new(World::with(1, 3, real_rates), partitions);
@@ -32,7 +32,7 @@ fn repairing_100_keys_costs_the_same_in_a_larger_store_also_after_restarts() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn repairing_100_keys_that_the_journals_have_forgotten_costs_the_same_in_a_larger_store() {
     assert_follows_the_difference(|keys, partitions| {
         let keys = 5 * keys;
@@ -60,7 +60,7 @@ fn repairing_100_keys_that_the_journals_have_forgotten_costs_the_same_in_a_large
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn collecting_100_tombstones_costs_the_same_in_a_larger_store() {
     assert_follows_the_difference(|keys, partitions| {
         let mut bulk = Bulk::new(World::with(2, 3, repair_seldom), partitions);
@@ -74,7 +74,7 @@ fn collecting_100_tombstones_costs_the_same_in_a_larger_store() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_stale_range_is_read_at_most_five_times_with_journals_and_without() {
     for (is_busy, forgets, partitions) in
         [(false, false, 1), (true, false, 997), (false, true, 997), (true, true, 1)]
@@ -94,7 +94,7 @@ fn a_stale_range_is_read_at_most_five_times_with_journals_and_without() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_gets_its_data_once_and_from_its_own_datacenter() {
     let world = World::placed(4, &WEST_AND_EAST, 16, |config| {
         real_rates(config);
@@ -125,7 +125,7 @@ fn a_refill_gets_its_data_once_and_from_its_own_datacenter() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_move_under_steady_writes_reads_its_large_virtual_node_once() {
     let mut bulk = Bulk::new(World::with(5, 4, real_rates), 1);
     bulk.write(0..20_000, 1_000);

@@ -44,7 +44,7 @@ const POLICIES: [ConflictPolicy; 3] =
     [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register];
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_survives_power_failures() {
     for policy in POLICIES {
         let mut bulk = loaded(3, policy);
@@ -55,7 +55,7 @@ fn a_refill_survives_power_failures() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_move_survives_power_failures() {
     for policy in POLICIES {
         let mut bulk = loaded(4, policy);

@@ -31,7 +31,7 @@ fn assert_rate(bulk: &mut Bulk, to: NodeId, bytes: u64) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn hints_reach_their_rate() {
     for (bytes, count) in VALUES {
         let world = World::with(1, 3, |config| {
@@ -47,7 +47,7 @@ fn hints_reach_their_rate() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn refills_reach_their_rate_with_few_and_with_many_virtual_nodes() {
     for ((bytes, count), vnodes) in VALUES.into_iter().zip([4, 256, 1, 16]) {
         let mut bulk = Bulk::new(World::sized(2, 3, vnodes, limit), usize::MAX);
@@ -59,7 +59,7 @@ fn refills_reach_their_rate_with_few_and_with_many_virtual_nodes() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_move_of_a_single_virtual_node_reaches_its_rate() {
     for (bytes, count) in VALUES {
         let mut bulk = Bulk::new(World::with(3, 4, limit), 1);
@@ -73,7 +73,7 @@ fn the_move_of_a_single_virtual_node_reaches_its_rate() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_that_has_raised_its_floors_does_not_wait_for_the_next_regular_exchange() {
     let mut bulk = Bulk::new(World::with(4, 3, repair_seldom), usize::MAX);
     bulk.write(0..100, 0);

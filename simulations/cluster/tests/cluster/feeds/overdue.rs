@@ -41,7 +41,7 @@ impl Tracked {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_mass_expiry_is_published_once_and_each_key_is_settled_by_one_replica() {
     const KEYS: usize = 400;
     let mut it = Tracked::new(1, vec![feed(2)]);

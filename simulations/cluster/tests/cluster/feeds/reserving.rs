@@ -62,7 +62,7 @@ fn a_trim_releases_its_key_so_that_another_coordinator_is_not_refused() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_trim_replaces_no_write_that_a_rival_has_made_since_the_reservation() {
     let mut refused = 0;
     for seed in 0..24 {

@@ -148,7 +148,7 @@ fn a_lost_offer_is_replaced_soon_although_a_fast_clock_has_dated_the_write() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn neither_repair_nor_a_join_publishes_a_key_again() {
     let mut it =
         Tracked::in_world(World::sized(5, 3, 16, often), ConflictPolicy::Latest, vec![feed(2)]);

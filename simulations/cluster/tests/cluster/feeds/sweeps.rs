@@ -162,7 +162,7 @@ fn write_to_one_replica(it: &mut Tracked, holder: NodeId, write: Put) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_feed_of_a_small_table_is_active_within_a_second_and_rewrites_only_values_that_expire() {
     let mut it = registers(World::sized(1, 3, 1_024, without_repair));
     it.world.put(node(1), it.table, put("stays", "v")).expect("all nodes run");
@@ -189,7 +189,7 @@ fn a_feed_of_a_small_table_is_active_within_a_second_and_rewrites_only_values_th
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn indexes_that_come_and_go_during_a_backfill_are_exact_and_count_what_they_omit() {
     let mut it = registers(World::sized(2, 3, 64, without_repair));
     write_documents(&mut it, 150);
@@ -216,7 +216,7 @@ fn indexes_that_come_and_go_during_a_backfill_are_exact_and_count_what_they_omit
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_sweep_waits_visibly_for_its_lost_sweeper_and_goes_on_where_it_was() {
     let mut it = registers(World::sized(3, 3, 64, without_repair));
     write_documents(&mut it, 100);
@@ -278,7 +278,7 @@ fn a_write_on_one_replica_takes_effect_before_the_feed_is_active_or_never() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_sweep_waits_until_a_former_owner_has_handed_its_keys_over() {
     let mut it = registers(World::sized(6, 5, 16, |_| {}));
     let (sweeper, table) = (sweeper(&it), it.table);
@@ -391,7 +391,7 @@ fn a_feed_ends_after_its_last_event_and_leaves_the_record_after_its_retention() 
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_feed_of_states_has_the_expiries_of_earlier_values_and_the_last_change_of_each_replica() {
     for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings] {
         let mut it = untracked(World::with(10, 3, without_repair), options(policy));

@@ -115,7 +115,7 @@ fn receipts_of_states_that_have_lost_prove_nothing() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_call_is_recognised_after_half_an_hour() {
     let (mut client, [a, ..]) = cluster();
     let call = client.call(add_one());

@@ -106,7 +106,7 @@ fn fill_unevenly(
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn both_directions_return_the_live_items_of_replicas_that_differ() {
     // Pages of small values end at their number of rows, and pages of large ones at their size.
     let cases = [(1, 1), (1, 2), (1, 5), (1, 100), (150_000, 100)];

@@ -22,7 +22,7 @@ fn check_contexts_stay(mut client: Client, value: &str) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_context_of_a_large_value_stays_although_small_messages_are_faster() {
     for seed in 0..3 {
         let mut client = Client::new(seed, 3);
@@ -32,7 +32,7 @@ fn the_context_of_a_large_value_stays_although_small_messages_are_faster() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_context_stays_although_direct_messages_are_faster_than_relayed_ones() {
     let world = World::placed(1, &WEST_AND_EAST, 8, |config| {
         (config.repair_interval_ms, config.datacenter_interval_ms) = (2_000, 2_000);
@@ -54,7 +54,7 @@ fn a_false_condition_waits_for_a_slow_replica_that_holds_the_state() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_context_of_an_absent_key_does_not_fit_again_after_a_write_a_deletion_and_garbage_collection()
 {
     let mut client = Client::of(World::with(1, 3, repair_seldom), 3);

@@ -15,7 +15,7 @@ fn half_damaged(replicas: u8, first_damaged: usize, value: &str) -> Client {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_read_rebuilds_a_key_from_half_of_its_replicas() {
     let large = "x".repeat(70_000);
     for (replicas, value) in [(2, "v"), (2, &*large), (4, "v")] {

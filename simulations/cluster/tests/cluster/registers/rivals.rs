@@ -42,7 +42,7 @@ fn no_sum_is_returned_for_two_additions() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn scans_and_exports_return_only_the_value_of_the_client_that_has_created_a_key() {
     for seed in 0..60 {
         let mut client = Client::new(seed, 3);

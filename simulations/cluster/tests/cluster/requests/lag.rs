@@ -47,7 +47,7 @@ impl Tracked {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn lag_causes_no_rounds_and_one_lane_uses_its_node() {
     let mut it = Tracked::far_apart(World::new(1, 3), ConflictPolicy::Register, vec![feed(1)]);
     assert_eq!(it.offer_puts(2_000, 2), 4_000);
@@ -60,7 +60,7 @@ fn lag_causes_no_rounds_and_one_lane_uses_its_node() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn writers_are_slowed_so_that_the_lag_is_bounded() {
     for (policy, tracking, rate) in [
         (ConflictPolicy::Register, tracking(by_user()), 600),
@@ -78,7 +78,7 @@ fn writers_are_slowed_so_that_the_lag_is_bounded() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn transactions_are_slowed_too_and_a_refused_one_writes_nothing() {
     let Tracked { world, table } =
         Tracked::far_apart(World::new(1, 3), ConflictPolicy::Register, tracking(by_user()));

@@ -53,7 +53,7 @@ fn replicas(world: &World, table: TableId) -> u8 {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn tables_of_all_policies_grow_to_two_and_three_replicas_and_no_further() {
     let mut world = alone();
     let tables = POLICIES.map(|policy| world.table(&policy.to_string(), unchosen(policy)));
@@ -78,7 +78,7 @@ fn tables_of_all_policies_grow_to_two_and_three_replicas_and_no_further() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn buckets_volumes_and_feeds_grow_with_their_hidden_tables() {
     let mut world = alone();
     let (options, since) = (unchosen(ConflictPolicy::Register), Epoch(0));
@@ -114,7 +114,7 @@ fn buckets_volumes_and_feeds_grow_with_their_hidden_tables() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_cancelled_growth_does_not_begin_again_and_the_table_lacks_replicas_until_its_n_is_named() {
     let mut world = alone();
     let table = world.table("t", unchosen(ConflictPolicy::Latest));
@@ -134,7 +134,7 @@ fn a_cancelled_growth_does_not_begin_again_and_the_table_lacks_replicas_until_it
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_table_that_was_made_beside_an_older_member_stays_and_lacks_replicas_until_its_n_is_named() {
     let mut world = World::sized(1, 2, 4, often);
     world.form();

@@ -50,7 +50,7 @@ fn a_named_id_commits_once_and_is_usable_again_after_a_refusal() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn sixty_four_calls_on_ten_keys_all_commit_and_readers_see_one_total() {
     let mut bank = Bank::new(3);
     let name = |number: u64| (number % 10).to_string();
@@ -75,7 +75,7 @@ fn sixty_four_calls_on_ten_keys_all_commit_and_readers_see_one_total() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_others_end_the_try_of_a_coordinator_that_dies_at_any_moment() {
     let mut outcomes = std::collections::BTreeSet::new();
     for after_ms in 0..20 {

@@ -20,7 +20,7 @@ fn a_try_cannot_commit_once_a_reader_has_aborted_it() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_floor_keeps_a_try_closed_but_does_not_replace_its_abort() {
     let mut bank = Bank::opened_with(2, |config| config.repair_interval_ms = 60_000);
     let (aborted, open) = (bank.prepared(100), bank.begin_try(node(1)));

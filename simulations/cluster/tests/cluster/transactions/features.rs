@@ -32,7 +32,7 @@ fn a_try_commits_although_its_keys_have_moved_since_the_prepare() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_committed_try_takes_effect_although_a_replica_loses_its_disk() {
     for lost in [1, 2, 3].map(node) {
         let mut bank = Bank::opened_with(2, repair_often);
@@ -146,7 +146,7 @@ fn the_others_complete_a_call_of_a_hundred_long_keys_whose_coordinator_dies_afte
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn large_values_are_written_and_a_step_is_refused_if_no_message_could_carry_its_values() {
     let mut bank = Bank::opened_with(9, |config| {
         (config.limits.value_bytes_max, config.limits.set_bytes_max) = (16 << 20, 16 << 20);

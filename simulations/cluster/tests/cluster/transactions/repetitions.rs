@@ -48,7 +48,7 @@ fn a_named_call_is_not_refused_because_of_its_own_earlier_write() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_call_does_not_commit_again_after_its_decision_has_expired() {
     let mut bank = Bank::opened(3);
     let call = bank.call(node(1), vec![bank.add("sum", 1)]);
@@ -90,7 +90,7 @@ fn two_clients_with_the_same_id_each_have_their_transaction() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn calls_with_one_id_at_all_nodes_at_once_are_all_told_of_one_commit() {
     let mut bank = Bank::opened(5);
     for count in 1..=12 {

@@ -118,7 +118,7 @@ fn value_of(pair: &Version) -> Option<&[u8]> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn parts_that_are_made_at_different_moments_split_no_transfer() {
     let mut applied = 0;
     // Releases are quick, so few seeds freeze a store between a commit and its release.

@@ -44,7 +44,7 @@ fn the_decisions_of_a_dropped_table_stay_until_their_commits_are_released() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_decisions_of_a_dropped_table_go_although_a_member_is_down_and_free_their_seats() {
     let mut bank = Bank::in_world(World::sized(2, 5, 4, often));
     bank.run(node(1), vec![bank.add("a", -1), bank.add("b", 1)]);
@@ -63,7 +63,7 @@ fn the_decisions_of_a_dropped_table_go_although_a_member_is_down_and_free_their_
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
     for replicas in [4, 2] {
         let mut bank = Bank::in_world(World::sized(3, 5, 4, often));
@@ -137,7 +137,7 @@ fn a_named_id_pays_once_at_any_home_of_a_cluster_with_datacenters() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_late_repetition_does_not_pay_again_what_another_home_has_forgotten() {
     let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
     let other = bank.world.table("other", options(ConflictPolicy::Register));

@@ -263,14 +263,14 @@ fn run(rounds: u64, failing: u64, options: TablesOptions) -> (usize, u32) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_crash_at_any_operation_leaves_a_prefix_of_the_log() {
     let (crashes, failures) = run(18, u64::MAX, small_options());
     assert!(crashes > 200 && failures == 0, "{crashes}, {failures}");
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn so_does_a_crash_after_operations_have_failed() {
     // The number has no divisor in common with the operations of a commit, so each of them fails at some time.
     for failing in [17, 19] {
@@ -280,14 +280,14 @@ fn so_does_a_crash_after_operations_have_failed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_crash_loses_no_value_of_a_blob_file() {
     assert!(run(10, u64::MAX, blob_options()).0 > 200);
     assert!(run(12, 29, blob_options()).1 > 4);
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_crash_during_separations_and_masks_loses_no_value_of_a_blob_file() {
     run_with_masks(12, 47, blob_options());
 }
@@ -339,7 +339,7 @@ fn run_with_masks(rounds: u64, failing: u64, options: TablesOptions) -> usize {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_replay_completes_what_a_crash_has_left_of_separations_and_masks() {
     assert!(run_with_masks(14, u64::MAX, small_options()) > 150);
     run_with_masks(20, 23, small_options());

@@ -142,7 +142,7 @@ fn positions(count: u64, length: u64) -> impl Iterator<Item = u64> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_flipped_bit_never_causes_a_wrong_value_or_an_absent_key() {
     let sample = sample();
     let flip_bits = |file: &Path| {
@@ -206,7 +206,7 @@ fn a_compaction_reports_damage_and_leaves_the_rest_readable() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn zeroed_cut_and_lost_bytes_never_cause_a_wrong_value_or_an_absent_key() {
     let sample = sample();
     for file in files(sample.directory.path()) {

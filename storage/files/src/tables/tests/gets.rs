@@ -31,7 +31,7 @@ fn a_memtable_takes_the_memory_of_one_that_was_flushed() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn gets_find_the_newest_values_with_and_without_pinned_indexes_and_rows() {
     const KEYS: u64 = 9_000;
     for (items, row_cache_bytes) in [(1, 0), (40, 0), (KEYS, 0), (1, 200_000)] {

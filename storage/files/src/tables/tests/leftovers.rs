@@ -119,7 +119,7 @@ fn files_stay_while_a_reader_may_need_them() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn readers_find_every_file_while_flushes_and_compactions_fail() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, _) = open(directory.path());

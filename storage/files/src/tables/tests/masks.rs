@@ -210,7 +210,7 @@ fn masked_space_returns_and_an_empty_family_goes_once_no_replay_needs_it() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn masks_and_separations_agree_with_a_map_beside_threads_that_flush_and_compact() {
     let (mut rig, done) = (Rig::new(small_options()), AtomicBool::new(false));
     let tables = rig.tables.clone();

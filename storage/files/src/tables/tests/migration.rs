@@ -70,7 +70,7 @@ fn check_migrated(directory: &Path, model: &Map) -> Tables {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn old_tables_open_without_a_copy_of_their_data_and_are_compacted() {
     // With 256 runs, their number in the version file is 0, and lsm-tree itself cannot open them.
     for runs in [0, 3, 256] {

@@ -71,7 +71,7 @@ fn no_job_writes_much_more_than_its_limit_even_in_one_large_partition() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn several_threads_compact_beside_flushes() {
     let directory = tempfile::tempdir().unwrap();
     let (tables, mut model) = (open_small(directory.path()), BTreeMap::new());

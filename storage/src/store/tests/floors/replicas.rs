@@ -237,7 +237,7 @@ proptest! {
     #![proptest_config(Config { cases: 256, ..Config::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn no_deleted_pair_returns_and_no_live_pair_is_lost(
         steps in prop::collection::vec(step(), 1..60),
     ) {

@@ -262,7 +262,7 @@ proptest! {
     #![proptest_config(Config { cases: 256, ..Config::default() })]
 
     #[test]
-    #[ignore = "slow: .ci/run scenarios"]
+    #[ignore = "slow: .ci/deep scenarios"]
     fn decided_states_form_one_line(steps in prop::collection::vec(step(), 1..100)) {
         let mut cluster = Cluster::new();
         steps.into_iter().for_each(|step| cluster.step(step));

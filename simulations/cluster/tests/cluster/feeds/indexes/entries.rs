@@ -62,7 +62,7 @@ fn a_delayed_write_does_not_bring_a_deleted_entry_back() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_delayed_write_does_not_bring_a_garbage_collected_entry_back() {
     assert_eq!(repeat_writes_of_entries(COLLECTED_MS), [""; 0]);
 }

@@ -29,7 +29,7 @@ fn text(number: usize, day: usize) -> String {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn pages_have_each_item_once_although_a_replica_has_missed_writes() {
     for (limit, is_descending) in [(1, false), (4, false), (4, true), (1_000, true)] {
         let mut it = Tracked::new(11, tracking(by_day()));

@@ -50,7 +50,7 @@ fn the_late_entry_of_a_backfill_does_not_outlive_its_item() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn items_that_change_at_any_step_of_a_backfill_have_exactly_their_entries() {
     for seed in 0..6 {
         // With 1,024 virtual nodes, each lane has a walk of its own.

@@ -88,7 +88,7 @@ fn a_single_lost_key_of_a_table_or_of_its_log_is_given_up_only_after_the_end_of_
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() {
     let mut it = registers(World::with(2, 3, often));
     it.world.table("single", single());
@@ -104,7 +104,7 @@ fn a_refill_and_the_accepted_loss_of_another_table_leave_feed_and_index_alone() 
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn only_the_removal_of_a_majority_of_the_replicas_interrupts_a_table() {
     for count in [1, 2] {
         let mut it = registers(World::sized(3, 5, 8, often));
@@ -144,7 +144,7 @@ fn a_move_that_gives_up_a_damaged_key_interrupts_its_table() {
 
 /// Half of the replicas are dead, and the voters are not. Only the damaged replica had the latest state besides them.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
     for damaged in 0..2 {
         let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
@@ -184,7 +184,7 @@ fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
 
 /// After the removal, one intact copy of three would be too few for a rebuild.
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_removal_of_a_datacenter_lets_a_rebuild_follow_the_interruption() {
     for intact in 0..3 {
         let world = World::placed(3, &WEST_AND_EAST, 1, often);
@@ -276,7 +276,7 @@ fn first_document(it: &Tracked, count: usize) -> &'static str {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn sweeps_that_wait_for_lost_keys_let_further_ones_begin() {
     let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
     let mut it = untracked(World::with(8, 1, without_repair), lonely.clone());
@@ -292,7 +292,7 @@ fn sweeps_that_wait_for_lost_keys_let_further_ones_begin() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn the_build_of_an_index_goes_on_after_a_lost_key() {
     let mut it = registers(World::sized(7, 3, 64, without_repair));
     write_documents(&mut it, 40);
@@ -311,7 +311,7 @@ fn the_build_of_an_index_goes_on_after_a_lost_key() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_restart() {
     for restarts in [false, true] {
         let pairs = TableOptions { replication: 2, ..options(ConflictPolicy::Register) };
@@ -340,7 +340,7 @@ fn a_sweep_postpones_a_key_whose_round_fails_and_comes_back_to_it_also_after_a_r
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_sweep_goes_on_after_a_virtual_node_that_cannot_be_listed() {
     let lonely = TableOptions { policy: ConflictPolicy::Register, ..single() };
     let mut it = untracked(World::sized(8, 3, 64, without_repair), lonely);

@@ -36,7 +36,7 @@ fn stage(it: &Tracked) -> Option<Stage> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn hidden_tables_follow_changes_of_n_also_if_they_come_and_go_meanwhile() {
     let tracking = vec![feed(2), index("a"), index("dropped")];
     let mut it =
@@ -94,7 +94,7 @@ fn a_hidden_table_has_no_n_of_its_own_and_is_dropped_with_its_owner() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn feed_and_index_begin_during_a_plan_and_outlast_a_datacenter() {
     let mut it = registers(World::sized(3, 3, 4, often));
     write_documents(&mut it, 20);
