@@ -14,6 +14,7 @@ mod packets;
 mod partition;
 mod power;
 mod process;
+mod renaming;
 mod replication;
 mod scene;
 mod selection;
@@ -173,6 +174,7 @@ async fn hold(
             | Fault::MoveOne
             | Fault::MoveAll
             | Fault::ChangeReplication
+            | Fault::Rename
             | Fault::Split
             | Fault::GrowAndShrink
             | Fault::BurnDatacenter
@@ -258,6 +260,7 @@ async fn begin(
             let is_high = &mut state.is_replication_high;
             replication::change(scene, table, is_high).await?
         }
+        Fault::Rename => renaming::there_and_back(scene, table).await?,
         Fault::Split => split::double(scene).await?,
         Fault::Clock => clock::set(cluster, random).await?,
         Fault::ClockJump => clock::jump(cluster, random)?,

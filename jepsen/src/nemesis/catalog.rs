@@ -28,6 +28,7 @@ pub(super) enum Fault {
     MoveOne,
     MoveAll,
     ChangeReplication,
+    Rename,
     Split,
     Clock,
     ClockJump,
@@ -101,6 +102,8 @@ pub(crate) enum Nemesis {
     Addresses,
     /// The table's N changes from 3 to 5 and back, while a node is killed, stands still or is cut off.
     Replication,
+    /// The table gets another name and its own again, while a node is killed, stands still or is cut off.
+    Names,
     /// The number of shards doubles up to 8, while nodes are killed or lose their power.
     Split,
     /// Restarts with wall clocks that are off by up to two hours.
@@ -310,6 +313,7 @@ impl Nemesis {
             Self::Rolling => one(&[Fault::Rolling]),
             Self::Addresses => one(&[Fault::MoveOne, Fault::MoveAll]),
             Self::Replication => one(&[Fault::ChangeReplication]),
+            Self::Names => one(&[Fault::Rename]),
             Self::Split => one(&[Fault::Split]),
             Self::Clock => one(&[Fault::Clock]),
             Self::ClockJump => one(&[Fault::ClockJump]),

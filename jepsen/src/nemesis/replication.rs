@@ -1,6 +1,6 @@
 //! Changes of the N of the workload's table, from 3 to 5 and back, while a node is killed, stands still or is cut off.
 
-use super::{Scene, heal_all, partition, process};
+use super::Scene;
 use crate::cluster::ClusterError;
 
 /// The N with which the table is created, and the N to which it is raised.
@@ -8,8 +8,6 @@ const LOW: u8 = 3;
 pub(crate) const HIGH: u8 = 5;
 /// Time from the start of the plan to the fault, in milliseconds.
 const BEFORE_FAULT_MS: std::ops::Range<u64> = 0..5_000;
-/// Duration of the fault, in milliseconds.
-const FAULT_MS: std::ops::Range<u64> = 2_000..6_000;
 
 /// Changes the table's N to the other value, and waits until the plan has ended. Three of four plans meet a fault.
 pub(super) async fn change(
@@ -24,18 +22,7 @@ pub(super) async fn change(
     *is_high = !*is_high;
     scene.recorder.fault_begins(&description);
     if scene.random.u8(..4) > 0 {
-        scene.sleep(BEFORE_FAULT_MS).await;
-        let count = scene.cluster.nodes.len();
-        let any = scene.random.usize(..count);
-        let fault = match scene.random.u8(..3) {
-            0 => process::pause(scene.cluster, any),
-            1 => partition::apply(scene.cluster, partition::one(count, any)).await?,
-            _ => process::kill(scene.cluster, &[any]).await,
-        };
-        description = format!("{description}, {fault}");
-        scene.recorder.nemesis("disturb", &fault, &description);
-        scene.sleep(FAULT_MS).await;
-        heal_all(scene.cluster).await?;
+        description = scene.disturb_one(BEFORE_FAULT_MS, &description).await?;
     }
     scene.cluster.wait_for_replication(scene.client, table, to).await?;
     Ok(description)
