@@ -59,6 +59,15 @@ impl<'a> ItemRules<'a> {
     pub fn expiry_ms(&self, item: &Item, now_ms: u64) -> Option<u64> {
         item.expiry_ms(self.schema.expiry_attribute.as_deref()?, now_ms)
     }
+
+    /// Whether an item has expired at `expiry_ms` by an attribute that has ended since. It was written at `written_ms`.
+    #[doc(hidden)]
+    pub fn confirms_past_expiry(&self, item: &Item, written_ms: u64, expiry_ms: u64) -> bool {
+        self.schema.ended_attributes.iter().any(|(attribute, ended)| {
+            expiry_ms.max(written_ms) <= ended.0
+                && item.expiry_ms(attribute, written_ms) == Some(expiry_ms)
+        })
+    }
 }
 
 impl From<KeyBytes> for Key {

@@ -18,6 +18,7 @@ impl ClusterRecord {
         let mut shown = Self { layout: None, extension: None, ..self.clone() };
         shown.tables.retain(|table| !table.is_hidden() && !table.is_kept());
         shown.tables.iter_mut().for_each(|table| self.show_prefix_quotas(table));
+        shown.tables.iter_mut().for_each(Table::forget_ended_attributes);
         shown.show_least_replicas(self.rescaling());
         if self.layout.is_none() || !self.is_separate() {
             return shown;

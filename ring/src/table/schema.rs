@@ -21,6 +21,8 @@ const HASH_DIGITS: usize = 16;
 const IN_DOUBT: u64 = 1 << 63;
 /// Number of low bits of such a number that tell changes apart. The bits above them have the time of the first change.
 const CHANGE_BITS: u32 = 16;
+/// Maximum length of [`TableSchema::ended_attributes`].
+const ENDED_ATTRIBUTES_MAX: usize = 8;
 
 /// What the items of a `register` table must look like, and when they expire.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +46,11 @@ pub struct TableSchema {
     pub created_by: (u64, u64),
     /// The id of the call that has made this version.
     pub changed_by: (u64, u64),
+    /// The expiry attributes that have ended while stored expiries were in doubt already, each with the time of its latest end. They
+    /// confirm the expiries up to these times. Only nodes have them, from [`TableSchema::ENDED_ATTRIBUTES_SINCE`] on.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_attributes: Vec<(String, WallTime)>,
 }
 
 /// The key attributes of a table or an index.
@@ -101,10 +108,23 @@ pub enum SchemaError {
     DefaultTtl,
 }
 
+impl crate::Table {
+    /// Leaves out [`TableSchema::ended_attributes`], which clients and nodes of earlier releases cannot read.
+    #[doc(hidden)]
+    pub fn forget_ended_attributes(&mut self) {
+        if let Some(schema) = self.schema.as_mut().filter(|it| !it.ended_attributes.is_empty()) {
+            std::sync::Arc::make_mut(schema).ended_attributes.clear();
+        }
+    }
+}
+
 impl TableSchema {
     /// How much of a long name [`TableSchema::table_name`] keeps.
     pub(crate) const BEGINNING_BYTES: usize = NAME_BYTES_MAX - HASH_DIGITS - 1;
 
+    /// The first version of the peer protocol that has [`TableSchema::ended_attributes`].
+    #[doc(hidden)]
+    pub const ENDED_ATTRIBUTES_SINCE: u16 = 9;
     /// Maximum size of a schema.
     pub const BYTES_MAX: usize = 64 << 10;
     /// Maximum size of all schemas of a cluster together. Each version of the cluster record is sent whole.
@@ -122,6 +142,7 @@ impl TableSchema {
             version: 0,
             created_by: (0, 0),
             changed_by: (0, 0),
+            ended_attributes: Vec::new(),
         }
     }
 
@@ -189,6 +210,19 @@ impl TableSchema {
             || !self.has_expiry_of(held)
         {
             self.expiry_version = held.expiry_version;
+        }
+        self.ended_attributes.clone_from(&held.ended_attributes);
+        let ended = held
+            .expiry_attribute
+            .as_ref()
+            .filter(|_| self.expiry_attribute != held.expiry_attribute);
+        if self.doubts_expiries_after().is_none() {
+            self.ended_attributes.clear();
+        } else if let Some(ended) = ended.filter(|_| held.doubts_expiries_after().is_some()) {
+            // The doubt goes back to an earlier end, so it also covers the items that have expired by this attribute.
+            self.ended_attributes.retain(|(name, _)| name != ended);
+            self.ended_attributes.insert(0, (ended.clone(), now));
+            self.ended_attributes.truncate(ENDED_ATTRIBUTES_MAX);
         }
     }
 

@@ -25,6 +25,7 @@ pub(super) fn result_of_creation(table: &Table, schema: &TableSchema) -> ChangeR
 pub(super) fn first_version(mut schema: TableSchema) -> Arc<TableSchema> {
     (schema.version, schema.expiry_version, schema.is_expiry_pending) = (0, 0, false);
     schema.changed_by = schema.created_by;
+    schema.ended_attributes.clear();
     Arc::new(schema)
 }
 
@@ -58,5 +59,8 @@ pub(super) fn admit(next: &mut ClusterRecord) -> Result<(), ChangeResult> {
     }
     // Older nodes would drop the schema from the records that they pass on.
     next.extension.get_or_insert_default();
+    if next.version() < TableSchema::ENDED_ATTRIBUTES_SINCE {
+        next.tables.iter_mut().for_each(Table::forget_ended_attributes);
+    }
     Ok(())
 }

@@ -94,6 +94,31 @@ fn an_item_is_gone_if_its_attribute_was_in_force_at_its_time() {
 }
 
 #[test]
+fn an_item_that_has_expired_unread_stays_gone_when_its_attribute_ends_a_second_time() {
+    // With version 8 in the record, the nodes cannot note the second end, and the item comes back.
+    let [new, old]: [fn(&mut quoit_core::CoreConfig); 2] =
+        [|it| it.first_version = 9, |it| it.first_version = 8];
+    for (version, waited_ms, is_back) in [(new, 12_000, false), (new, 0, true), (old, 12_000, true)]
+    {
+        let mut client = Client::in_world(World::with(1, 3, version));
+        client.set_attribute(node(1), Some("ends"));
+        let (item, _) = expiring(&mut client, 10);
+        client.make(put(&item));
+        client.set_attribute(node(1), None);
+        client.set_attribute(node(1), Some("ends"));
+        client.world.run_ms(waited_ms);
+        client.set_attribute(node(1), None);
+        client.world.run_ms(12_000);
+        assert_eq!(client.world.export(node(1), client.table, 9).len(), usize::from(is_back));
+        assert_eq!(client.item().is_some(), is_back);
+        let shown = client.world.record(node(1)).for_clients();
+        assert!(
+            shown.tables.iter().flat_map(|it| &it.schema).all(|it| it.ended_attributes.is_empty())
+        );
+    }
+}
+
+#[test]
 fn garbage_collection_waits_until_a_pass_has_read_all_replicas() {
     let mut client =
         Client::in_world(World::with(1, 3, |config| config.repair_interval_ms = 5_000));

@@ -249,6 +249,16 @@ impl Basis<'_> {
         self.expiry_of(&Item::decode(value).ok()?)
     }
 
+    /// Whether the stored expiry of an encoded item had come while its attribute was in force.
+    pub(super) fn confirms_past_expiry(&self, version: &Version, value: &[u8]) -> bool {
+        let confirms = || {
+            let (written_ms, expiry_ms) = (version.dot.time.wall().0, version.expires?.wall().0);
+            let item = Item::decode(value).ok()?;
+            Some(self.rules.as_ref()?.confirms_past_expiry(&item, written_ms, expiry_ms))
+        };
+        confirms() == Some(true)
+    }
+
     /// The verdict with which a node has refused this edit before, if the latest state lists one.
     fn earlier_refusal(&self, waiting: &WaitingRequest) -> Option<Verdict> {
         let (latest, name) = (self.latest?, waiting.request.name?);

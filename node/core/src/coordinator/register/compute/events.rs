@@ -134,6 +134,9 @@ impl Computed {
     fn renew_outdated_expiry(&mut self, basis: &Basis<'_>) {
         let version = self.version.as_ref().filter(|it| basis.doubts_end_of(it));
         let Some(version) = version.filter(|_| self.intent().is_none()) else { return };
+        if self.bytes().is_some_and(|bytes| basis.confirms_past_expiry(version, bytes)) {
+            return;
+        }
         let expires = self.bytes().and_then(|bytes| basis.expiry_of_value(bytes));
         // No node has drawn this dot. The event needs a stamp of its own.
         let dot = Dot { actor: Actor(version.dot.actor.0.wrapping_add(1)), ..version.dot };
