@@ -216,9 +216,14 @@ async fn open(
     let (download, directory) = (arguments.download.clone(), scratch.to_owned());
     let allows_missing = arguments.allow_missing;
     let tables = arguments.table.clone();
-    let paths =
-        blocking(move || download.download(&destination, allows_missing, &tables, &directory))
-            .await;
+    let heir = match &client {
+        Some(client) => crate::backup::bucket::heir_of(client).await?,
+        None => None,
+    };
+    let paths = blocking(move || {
+        download.download(&destination, heir.as_ref(), allows_missing, &tables, &directory)
+    })
+    .await;
     let paths = paths.map_err(|error| error.advised("nothing was restored"))?;
     Ok((Folders::open(&paths)?, client, clock))
 }

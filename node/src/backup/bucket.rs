@@ -5,10 +5,16 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use quoit_backup::{BackupError, BackupSettings, Series, inventory, name_of};
+use quoit_backup::{BackupError, BackupSettings, Heir, Series, Wanted, inventory, name_of};
 use quoit_cli::{CommandError, note};
+use quoit_client::{Client, MembersError};
+use quoit_protocol::FailureCode;
+use quoit_protocol::backup::BackupQuestion;
 use quoit_ring::backup::Destination;
 use quoit_ring::with_sources;
+
+use super::cluster::Answers;
+use super::latest::host_time;
 
 /// How this host reaches a bucket.
 #[derive(Debug, Clone, Args)]
@@ -108,7 +114,30 @@ impl BucketOptions {
 
     /// The only series that fits. The newest one need not be the right one: a new, empty cluster may have made it.
     pub(crate) fn one_series(&self, destination: &Destination) -> Result<Series, CommandError> {
-        let mut all = self.series(destination)?;
+        Self::only_one(self.series(destination)?, destination)
+    }
+
+    /// The series from which a cluster restores: the named one, or else never that of a clone of the cluster.
+    pub(crate) fn series_for(
+        &self,
+        destination: &Destination,
+        heir: Option<&Heir>,
+        wanted: Wanted,
+    ) -> Result<Series, CommandError> {
+        let Some(heir) = heir.filter(|_| self.series.is_none()) else {
+            return self.one_series(destination);
+        };
+        let found = heir.choose(self.series(destination)?, wanted, host_time()).map_err(failure)?;
+        if !found.of_clones.is_empty() {
+            note(&format!(
+                "the backups of copies of this cluster are left out; to restore one of them, add --series {}",
+                found.of_clones.join(" or ")
+            ));
+        }
+        Self::only_one(found.series, destination)
+    }
+
+    fn only_one(mut all: Vec<Series>, destination: &Destination) -> Result<Series, CommandError> {
         if all.len() == 1 {
             return Ok(all.remove(0));
         }
@@ -124,6 +153,22 @@ impl BucketOptions {
             described.join(", ")
         )))
     }
+}
+
+/// What tells a cluster's backups from those of its clones. `None` if the client's role may not ask for backups, or if the nodes
+/// know none.
+pub(crate) async fn heir_of(client: &Client) -> Result<Option<Heir>, CommandError> {
+    let node = match Answers::ask(client).await {
+        Err(CommandError::Forbidden(_) | CommandError::BadInput(_)) => return Ok(None),
+        answers => answers?.answered[0].node,
+    };
+    let lineage = match client.backups(node, BackupQuestion::Lineage).await {
+        Ok(answer) => answer.schedule.and_then(|it| it.lineage),
+        // A cluster with a member of an earlier release has no lineage yet.
+        Err(MembersError::Refused { code: FailureCode::Protocol, .. }) => None,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(Some(Heir { ring_key: client.record().ring_key, lineage: *lineage.unwrap_or_default() }))
 }
 
 /// Lets a long operation wait for a server that fails, with a note before each pause.

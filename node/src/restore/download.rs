@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use quoit_admin::stored_name;
-use quoit_backup::{Wanted, download, find, has_come, name_of};
+use quoit_backup::{Heir, Wanted, download, find, has_come, name_of};
 use quoit_cli::{CommandError, Progress, bytes_text, note};
 use quoit_ring::backup::Destination;
 
@@ -50,13 +50,14 @@ impl DownloadOptions {
     pub(super) fn download(
         &self,
         destination: &Destination,
+        heir: Option<&Heir>,
         allows_missing: bool,
         tables: &[String],
         directory: &Path,
     ) -> Result<Vec<PathBuf>, CommandError> {
         let time = if let Some(Which::At(time)) = self.backup { Some(time) } else { None };
-        let (series, wanted) =
-            (patient(self.bucket.one_series(destination)?), Wanted { time, allows_missing });
+        let wanted = Wanted { time, allows_missing };
+        let series = patient(self.bucket.series_for(destination, heir, wanted)?);
         let now = host_time();
         let (mut backup, later) = find(&series, wanted, now).map_err(failure)?;
         let skipped = if time.is_none() { later } else { Vec::new() };

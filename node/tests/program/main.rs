@@ -10,6 +10,7 @@ mod backup;
 mod bench;
 mod buckets;
 mod catching_up;
+mod clones;
 mod codes;
 mod commands;
 mod copies;
