@@ -29,7 +29,7 @@ fn restored(up: &Up, settings: &[(&str, String)], into: &str) -> String {
 }
 
 #[test]
-#[ignore = "slow: .ci/run stories"]
+#[ignore = "slow: .ci/deep stories"]
 fn a_clone_and_its_original_each_write_and_restore_their_own_backups() {
     let (launcher, server) = (cluster(), Server::start());
     let file = |name: &str, content: &str| {

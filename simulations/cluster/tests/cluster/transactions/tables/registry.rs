@@ -151,7 +151,7 @@ fn a_repetition_whose_home_has_moved_to_the_registry_finds_its_commit() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run scenarios"]
+#[ignore = "slow: .ci/deep scenarios"]
 fn a_reservation_ends_after_ten_minutes() {
     let (mut bank, [_, second, third]) = Bank::with_tables(6);
     assert_eq!(bank.pay(1, "id", second), Done);
