@@ -478,19 +478,17 @@ impl WriteOperation {
         } else {
             "nothing was written"
         };
-        if turn.cluster.record().is_ok_and(|record| record.is_dropped(self.routing.table)) {
+        let failure = if turn.cluster.record().is_ok_and(|it| it.is_dropped(self.routing.table)) {
             // The code lets the client send the write to the table that has the name now.
             let reason = format!("the table was dropped meanwhile; {consequence}");
-            let failure = not_done(FailureCode::UnknownTable, reason);
-            return self.fail(Failure { unknown: self.was_sent, ..failure }, turn);
-        }
-        let failure = Failure {
-            // A replica that has not answered may have the write, and repair would spread it from there. So too few
-            // acknowledgements never show that the write is not done (invariant 7).
-            unknown: self.was_sent,
-            ..shortage
+            not_done(FailureCode::UnknownTable, reason)
+        } else {
+            shortage
                 .failure(format!("{shortage} acknowledged the write ({trouble}); {consequence}"))
         };
+        // A replica that has not answered may have the write, and repair would spread it from there. So too few
+        // acknowledgements never show that the write is not done (invariant 7).
+        let failure = Failure { unknown: self.was_sent, ..failure };
         self.fail(failure, turn)
     }
 
