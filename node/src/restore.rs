@@ -185,7 +185,7 @@ pub async fn execute(
     // The rules come last, because they may take this client's rights.
     let rules = contents.record.access();
     if restored.is_ok() && arguments.access && rules != Access::NONE {
-        restored = restore_access(&client, &contents.record, arguments.choice.consent().is_given())
+        restored = restore_access(&client, &contents.record, arguments.choice.consent())
             .await
             .map(|is_whole| report.has_restored_access = is_whole);
     }

@@ -15,9 +15,10 @@ use self::members::Rules;
 pub use self::token::TokenArguments;
 pub(crate) use self::token::run as run_token;
 use crate::command;
+use crate::consent::Consent;
 use crate::failure::CommandError;
 use crate::members::MemberName;
-use crate::output::{Output, confirm, note};
+use crate::output::{Output, note};
 use crate::tables::QuotaArguments;
 
 /// Give roles to clients, on all nodes.
@@ -116,7 +117,7 @@ pub async fn change_access(
 pub async fn restore_access(
     client: &Client,
     snapshot: &ClusterRecord,
-    is_agreed: bool,
+    consent: Consent,
 ) -> Result<bool, CommandError> {
     let present = Rules::ask(client, &[]).await?;
     let mut is_whole = true;
@@ -127,10 +128,10 @@ pub async fn restore_access(
     let quotas = missing.quotas.keys().map(|prefix| format!("the quota of {prefix}"));
     let removed = Vec::from_iter(tokens.chain(roles).chain(default).chain(quotas)).join(", ");
     if snapshot.ring_key == client.record().ring_key && !removed.is_empty() {
-        note(&format!("removed from this cluster since the snapshot: {removed}"));
-        if !is_agreed
-            && confirm("type `restore` to make them valid again:", "restore") != Some(true)
-        {
+        let risk =
+            format!("rights that were removed since the snapshot will be valid again: {removed}");
+        if consent.require(client, &risk, "restore").is_err() {
+            note(&format!("removed from this cluster since the snapshot: {removed}"));
             note("these stay removed; --yes makes them valid again");
             is_whole = false;
             missing = Access { revoked: missing.revoked, ..Access::default() };

@@ -18,11 +18,12 @@ use crate::arguments::{KeyArguments, LevelArguments, ReadLevelArguments, to_byte
 use crate::buckets::require_values;
 use crate::change::{self, ConditionArguments};
 use crate::command;
+use crate::consent::Consent;
 use crate::duration::TimeToLive;
 use crate::failure::CommandError;
-use crate::output::{Output, json_line, note};
+use crate::output::{Output, json_line, key_cell, note, value_cell};
 use crate::trace::{self, TraceArguments};
-use crate::{keys, partition, tables};
+use crate::{partition, tables};
 
 /// Maximum length of an item's text, in bytes. The text may be much longer than the stored item.
 const ITEM_TEXT_BYTES_MAX: u64 = 16 << 20;
@@ -93,6 +94,8 @@ pub struct DeleteArguments {
         conflicts_with_all = ["sort", "if_value", "if_context", "repeats", "context", "blind"]
     )]
     all_items: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     pub(crate) condition: ConditionArguments,
     #[command(flatten)]
@@ -285,6 +288,11 @@ pub(crate) async fn delete(
     let notation = Notation::of(table.definition());
     if arguments.all_items {
         let partition = notation.stored_partition(arguments.key.written_key().partition)?;
+        let loss = format!(
+            "all items of the key {:?} in the table {} will be lost for good",
+            arguments.key.key, arguments.key.table
+        );
+        arguments.consent.require(client, &loss, "delete")?;
         return partition::delete(&table, partition, output).await;
     }
     let key = arguments.key.to_key(&notation)?;
@@ -344,7 +352,7 @@ pub(crate) async fn get(
                 reading.context
             ));
             siblings.iter().try_for_each(|value| {
-                output.bytes(&value.bytes)?;
+                output.bytes(&value_cell(&value.bytes))?;
                 output.bytes(b"\n")
             })
         }
@@ -399,7 +407,6 @@ pub(crate) async fn scan(
             return Err(CommandError::BadInput(text.to_owned()));
         }
     };
-    let escapes = notation.schema().is_some() && io::stdout().is_terminal();
     if arguments.descending {
         pages = pages.descending();
     }
@@ -411,15 +418,11 @@ pub(crate) async fn scan(
                 continue;
             }
             let key = notation.written_key(&item.key);
-            let key = if escapes { keys::escaped(&key) } else { key };
+            let key = if arguments.partition_key.is_some() { key.sort } else { key.partition };
             for value in &item.siblings {
-                text.extend_from_slice(if arguments.partition_key.is_some() {
-                    &key.sort
-                } else {
-                    &key.partition
-                });
+                text.extend(key_cell(&key));
                 text.push(b'\t');
-                text.extend_from_slice(&notation.written_value(&value.bytes));
+                text.extend_from_slice(&value_cell(&notation.written_value(&value.bytes)));
                 text.push(b'\n');
             }
         }

@@ -117,6 +117,20 @@ impl Output {
     }
 }
 
+/// Standard output as a stream of stored bytes: see [`for_stream`].
+pub(crate) struct StandardOutput;
+
+impl Write for StandardOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(&for_stream(bytes, &stdout)).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}
+
 /// Returns a JSON document as a line that is safe to show on a terminal.
 pub(crate) fn json_line(value: &Value) -> String {
     safe_json(value.to_string()) + "\n"
@@ -177,18 +191,6 @@ pub(crate) fn note_silent(nodes: &[NodeId]) {
     if !nodes.is_empty() {
         note(&format!("{} did not answer", list_text(nodes)));
     }
-}
-
-/// Asks the user to type `expected`, and returns whether that was typed. Returns `None` without asking if standard
-/// input is not a terminal.
-pub(crate) fn confirm(question: &str, expected: &str) -> Option<bool> {
-    if !io::stdin().is_terminal() {
-        return None;
-    }
-    note(question);
-    let mut line = String::new();
-    let read = io::stdin().read_line(&mut line);
-    Some(read.is_ok() && line.trim() == expected)
 }
 
 /// Prints a line to standard output, and ignores errors: for commands that continue if nobody reads their

@@ -14,7 +14,7 @@ fn a_delete_says_that_items_stay_and_can_delete_all() {
     let said = || describe(&up.command(&["delete", "diary", "alice"]).output().expect("it runs"));
     assert!(said().contains("delete diary alice --all-items"), "{}", said());
     up.fails(&["delete", "diary", "alice", "--all-items", "--sort", "1"], 2, "--sort");
-    assert_eq!(up.json(&["delete", "diary", "alice", "--all-items"])["deleted"], 2);
+    assert_eq!(up.json(&["delete", "diary", "alice", "--all-items", "--yes"])["deleted"], 2);
     assert_eq!(up.run(&["scan", "diary", "alice"]), "");
     assert!(!said().contains("--all-items"), "{}", said());
 }

@@ -127,7 +127,7 @@ fn check_keys_and_items(up: &Up) {
     run(up, &format!("put orders ann {{}} --sort 9 --if-value {nine}"));
     ends(up, &format!("delete orders ann --sort 9 --if-value {nine}"), 1, "the condition is false");
     run(up, "delete orders ann --sort 9 --if-value {}");
-    assert_eq!(json_of(up, "delete orders ann --all-items")["deleted"], 2);
+    assert_eq!(json_of(up, "delete orders ann --all-items --yes")["deleted"], 2);
 
     let token = |line: &str| json_of(up, line)["token"].clone();
     assert_eq!(token(&format!("ring YW5u --table {}", long_name())), token("ring ann"));

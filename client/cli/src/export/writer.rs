@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::CommandError;
 use crate::interrupt::remove_when_interrupted;
+use crate::output::StandardOutput;
 
 /// Writes the lines of an export to standard output or a file. Each line end is written before the next line, so
 /// that the last line can stay without one.
@@ -93,7 +94,7 @@ impl ExportWriter {
         header_line: Option<&str>,
     ) -> Result<Self, CommandError> {
         let (target, partial) = match path {
-            None => (Box::new(io::stdout()) as Box<dyn Write>, None),
+            None => (Box::new(StandardOutput) as Box<dyn Write>, None),
             Some(path) => {
                 if !is_pipe_or_device(path) {
                     remove_when_interrupted(&partial_path(path));

@@ -35,6 +35,7 @@ fn without_a_terminal_each_loss_needs_yes_and_names_its_cluster() {
             "the history of the table orders that is older than 1d",
         ),
         ("tables alter orders --feed on --retention 1h", "new events of the table orders"),
+        ("delete orders ann --all-items", "all items of the key \"ann\" in the table orders"),
         ("index drop orders by-user", "the index by-user of the table orders"),
         ("tables alter orders --recovery off", "the history of the table orders will be lost"),
         ("tables alter orders --feed discard", "all events of the table orders"),

@@ -93,6 +93,8 @@ fn keys_and_values_are_text_on_a_terminal() {
         ("keys controls", "ann\\u000aadmin\\u001b[2J\r\n"),
         ("get controls plain", "\\u001b[2J\r\n"),
         ("scan controls plain", "\t\\u001b[2J\r\n"),
+        ("scan controls plain", "ann\\u000aadmin\\u001b[2J\t"),
+        ("export controls", "\\u001b]0;title\\u0007"),
         ("index query controls by-user plain", "plain\tann\\u000aadmin\\u001b[2J\t"),
         ("cp quoit://controls-bucket/file -", "\\u001b[2J"),
     ] {

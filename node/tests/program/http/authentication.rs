@@ -143,7 +143,7 @@ async fn data_requires_https_and_a_token_or_client_certificate() {
         .await
         .expect("the certificate is good");
     let client = client.display();
-    run_ca(&format!("revoke --strict --client {client} --dir {client}/.. {client}/client.pem"));
+    run_ca(&format!("revoke --client {client} --dir {client}/.. {client}/client.pem"));
     let revoked = client::ask_on(open, address, client::request("GET", "/v1/tables"), "").await;
     assert_eq!(revoked.problem(), (401, "unauthorized".into()));
     nodes.stop();
