@@ -11,9 +11,10 @@
 //! names the table unless the request did, and all that tells about nodes needs a role for the whole cluster.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub use quoit_ring::access::{Grant, ParseRoleError, Role};
-use quoit_ring::{ClusterRecord, Table, TableId};
+use quoit_ring::{ClusterRecord, Table, TableId, TableSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Describe, Facts, Label, Needs, Part};
@@ -152,12 +153,24 @@ impl Rights {
     /// [for clients](ClusterRecord::for_clients) is complete in itself.
     pub fn limit(&self, record: &ClusterRecord) -> Option<ClusterRecord> {
         let is_seen = |table: &Table| table.is_hidden() || self.sees(table.role_name());
-        if self.sees_all_tables() || record.tables.iter().all(is_seen) {
+        if self.sees_all_tables() {
             return None;
         }
-        let mut limited = record.clone();
-        limited.tables.retain(is_seen);
-        Some(limited)
+        let shown = record.tables.iter().filter(|it| is_seen(it)).map(|it| self.censor(it));
+        let tables = Vec::from_iter(shown);
+        (tables != record.tables).then(|| ClusterRecord { tables, ..record.clone() })
+    }
+
+    /// A table without those of its former names, and without the name of its source, that the client does not [see](Self::sees).
+    pub fn censor(&self, table: &Table) -> Table {
+        let mut table = table.clone();
+        table.former_names.retain(|name| self.sees(name));
+        if let Some(restore) = &mut table.restore
+            && !self.sees(&TableSchema::table_name(&restore.source_name))
+        {
+            Arc::make_mut(restore).source_name.clear();
+        }
+        table
     }
 
     /// Whether the client may see the keys that monitoring shows, such as hot keys.
@@ -255,33 +268,41 @@ impl Rights {
                 TableChange::Rename { renamings, .. } => {
                     let mut names =
                         renamings.iter().flat_map(|it| [it.from.clone(), it.stored_name()]);
-                    return names.find_map(|name| self.refuse(Need::Change(&name)));
+                    let refusal = names.find_map(|name| self.refuse(Need::Change(&name)));
+                    return refusal.or_else(|| self.refuse(Need::Connect));
                 }
                 // The name may be free, but no table is created.
                 TableChange::Purge { name, .. } => return self.refuse(Need::Change(name)),
+                TableChange::Truncate { name, .. } => {
+                    return self.refuse(Need::Change(name)).or_else(|| {
+                        record?.table(name).filter(|table| table.outlasts_drop())?;
+                        self.refuse_another_table(record?)
+                    });
+                }
                 _ => {}
             }
         }
         let needs = message.facts().needs;
         refuse(needs).or_else(|| match needs {
-            Needs::Other(Need::Change(table)) => self.refuse_new_table(table, record?),
+            Needs::Other(Need::Change(table)) if record?.table(table).is_none() => {
+                self.refuse_another_table(record?)
+            }
             _ => None,
         })
     }
 
-    /// Keeps a client with a role for a prefix from creating all tables that a cluster can have.
-    pub fn refuse_new_table(&self, table: &str, record: &ClusterRecord) -> Option<String> {
-        if self.everywhere == Role::Admin
-            || self.prefixes.is_empty()
-            || record.table(table).is_some()
-        {
-            return None;
-        }
+    /// Keeps a tenant from taking all tables that a cluster can have: by the names of a prefix, or by dropped tables that are kept.
+    pub fn refuse_another_table(&self, record: &ClusterRecord) -> Option<String> {
         let held =
-            record.owning_tables().filter(|it| self.role_in(it.role_name()) == Role::Admin).count();
-        (!leaves_room(held, record.free_tables())).then(|| {
+            || record.owning_tables().filter(|it| self.role_in(it.role_name()) == Role::Admin);
+        let has_only_its_names = self.prefixes.is_empty() && !held().any(Table::is_kept);
+        let count = held().count();
+        let is_allowed = self.everywhere == Role::Admin
+            || has_only_its_names
+            || leaves_room(count, record.free_tables());
+        (!is_allowed).then(|| {
             format!(
-                "{} has {held} tables, and the rest is for other clients: drop one first",
+                "{} has {count} tables, and the rest is for other clients: drop or purge one first",
                 self.name
             )
         })
@@ -290,6 +311,9 @@ impl Rights {
 
 #[cfg(test)]
 mod tests {
+    use quoit_ring::assignment::initial_record;
+    use quoit_ring::{ClusterId, Member, NodeId, RingKey, TableOptions, VnodeCount, Zone};
+
     use super::*;
 
     fn grant(role: Role, tables: &[&str]) -> Grant {
@@ -335,6 +359,31 @@ mod tests {
         let begins =
             "shop may not write to table carts: its role there is read-only, and read-write";
         assert!(text.starts_with(begins), "{text}");
+    }
+
+    #[test]
+    fn a_tenant_sees_no_foreign_former_name_and_takes_only_its_share_by_kept_tables() {
+        let rights = Rights::new("shop", &[grant(Role::Admin, &["carts", "baskets"])]);
+        let member = Member {
+            id: NodeId(1),
+            address: ([127, 0, 0, 1], 7_000).into(),
+            zone: Zone { datacenter: "d".to_owned(), rack: "r".to_owned() },
+            capacity: 1,
+        };
+        let vnodes = VnodeCount::new(8).expect("a power of two");
+        let record = initial_record(ClusterId(7), RingKey(1, 2), vnodes, 1, vec![member]);
+        let mut record = record.expect("one member");
+        let former_names = vec!["secret".to_owned(), "baskets".to_owned()];
+        let carts =
+            Table { former_names, ..Table::new(TableId(1), "carts", TableOptions::default()) };
+        record.tables = vec![carts.clone()];
+        assert_eq!(rights.limit(&record).expect("a name").tables[0].former_names, ["baskets"]);
+
+        assert_eq!(rights.refuse_another_table(&record), None);
+        let dropped = Some(quoit_ring::WallTime(1));
+        let kept = Table { name: "carts/dropped/1".to_owned(), dropped, ..carts };
+        record.tables.resize(quoit_ring::TABLES_MAX - 100, kept);
+        assert!(rights.refuse_another_table(&record).is_some_and(|it| it.contains("purge")));
     }
 
     #[test]

@@ -15,6 +15,28 @@ use crate::Table;
 const NO_TABLE: TableId = TableId(0);
 
 impl Table {
+    /// The names other than [`Table::name`] that the handle's first table, and the one that it means, have now.
+    #[doc(hidden)]
+    pub fn new_names(&self) -> Vec<String> {
+        let record = self.driver.record();
+        let tables = record.table_by_id(self.definition.id).into_iter();
+        let names = tables.chain(self.definition_in(&record)).map(|table| &table.name);
+        names.filter(|name| *name != self.name()).cloned().collect()
+    }
+
+    /// A handle that stays with the table which this one means in a record.
+    pub(crate) fn pinned_in(&self, record: &ClusterRecord) -> Self {
+        match self.definition_in(record) {
+            Some(table) if table.id == self.definition.id => {
+                Self { follows_name: false, ..self.clone() }
+            }
+            Some(table) => {
+                Self { definition: Arc::new(table.clone()), follows_name: false, ..self.clone() }
+            }
+            None => self.clone(),
+        }
+    }
+
     /// The table that this handle means in a record.
     pub(crate) fn definition_in<'a>(
         &self,

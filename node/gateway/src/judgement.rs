@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quoit_client::Table;
 use quoit_protocol::rights::{Need, Rights, Role};
 use quoit_ring::access::Access as Recorded;
 
@@ -18,6 +19,8 @@ pub(crate) struct Judgement {
     generation: u64,
     /// The greatest role that the request has needed in each of its tables.
     used: Vec<(String, Role)>,
+    /// The tables of the request. They may get other names, in which the client has other roles.
+    opened: Vec<Table>,
 }
 
 impl Judgement {
@@ -37,6 +40,7 @@ impl Judgement {
             recorded,
             generation: authentication.generation,
             used: Vec::new(),
+            opened: Vec::new(),
         })
     }
 
@@ -56,9 +60,32 @@ impl Judgement {
                     return Err(Refusal::Forbidden { reason, is_write: *role > Role::ReadOnly });
                 }
             }
-            *self = Self { used: std::mem::take(&mut self.used), ..next };
+            let (used, opened) = (std::mem::take(&mut self.used), std::mem::take(&mut self.opened));
+            *self = Self { used, opened, ..next };
         }
+        self.opened.iter().try_for_each(|table| self.check_new_names(table))?;
         self.check_expiry(gateway)
+    }
+
+    /// Notes that the request uses a table.
+    pub(crate) fn note_opened(&mut self, table: &Table) {
+        if self.opened.iter().all(|known| known.definition().id != table.definition().id) {
+            self.opened.push(table.clone());
+        }
+    }
+
+    /// Refuses a request whose table has got a name in which the client lacks the role that the request has used.
+    fn check_new_names(&self, table: &Table) -> Result<(), Refusal> {
+        let name = table.name();
+        let used = self.used.iter().find(|(used, _)| used == name);
+        let role = used.map_or(Role::ReadOnly, |(_, role)| *role);
+        if table.new_names().iter().all(|new| self.rights.role_in(new) >= role) {
+            return Ok(());
+        }
+        let client = self.rights.name();
+        let reason =
+            format!("the table {name} has got a name in which {client} lacks the role {role}");
+        Err(Refusal::Forbidden { reason, is_write: role > Role::ReadOnly })
     }
 
     pub(crate) fn check_expiry(&self, gateway: &Gateway) -> Result<(), Refusal> {

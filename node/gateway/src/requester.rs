@@ -11,7 +11,7 @@ use aws_lc_rs::digest;
 use quoit_client::{Client, Profile, TableError, TableSize, TraceId};
 use quoit_protocol::rights::{Need, Role};
 use quoit_protocol::share::Tenant;
-use quoit_ring::TableId;
+use quoit_ring::{ClusterRecord, TableId};
 use tokio::time::Instant;
 
 use crate::access::Credential;
@@ -121,6 +121,7 @@ impl Requester {
                 }
                 refusal
             })?;
+        self.judgement().note_opened(&target.table);
         let definition = target.table.definition();
         let limited = definition.quota.rate_max.map(|_| definition.id);
         self.0.first.get_or_init(|| definition.id);
@@ -144,11 +145,22 @@ impl Requester {
         self.check(need)?;
         let client = self.0.gateway.0.cluster.client(Instant::now() + timeout).await?;
         if let Need::Change(table) = need
-            && let Some(reason) = self.judgement().rights.refuse_new_table(table, &client.record())
+            && client.record().table(table).is_none()
         {
-            return Err(Refusal::Forbidden { reason, is_write: true });
+            self.check_room_for_table(&client).await?;
         }
         Ok(client)
+    }
+
+    /// Refuses a change that adds a table, if the client has its share of the cluster's tables.
+    pub async fn check_room_for_table(&self, client: &Client) -> Result<(), Refusal> {
+        if self.has_right(Need::Operate) {
+            return Ok(());
+        }
+        let mut record = ClusterRecord::clone(&client.record());
+        record.tables.extend(client.dropped_tables().await.map_err(|_| Refusal::Unreachable)?);
+        let refusal = self.judgement().rights.refuse_another_table(&record);
+        refusal.map_or(Ok(()), |reason| Err(Refusal::Forbidden { reason, is_write: true }))
     }
 
     /// The sizes of tables in the record of `client`, in the order of `tables`. They are at most two seconds old. A size is
@@ -201,6 +213,11 @@ impl Requester {
     /// Whether the client may know that a table exists, and see its definition. The gateway's own client sees all tables.
     pub fn sees_table(&self, name: &str) -> bool {
         self.judgement().rights.role_in(name) > Role::None
+    }
+
+    /// A table without the names of other tables that the client does not see.
+    pub fn censor(&self, table: &TableDefinition) -> TableDefinition {
+        self.judgement().rights.censor(table)
     }
 
     /// Like [`Requester::check`], with the name that the action has in the audit log.

@@ -101,7 +101,7 @@ impl ClusterDocument {
         }
         if let Some(name) = query.bytes("table") {
             let table = overview.record.table(&stored_name(&String::from_utf8_lossy(&name)));
-            document["definition"] = table.map(definition_json).into();
+            document["definition"] = table.map(|it| definition_json(&requester, it)).into();
         }
         let answer = response::json(StatusCode::OK, &document);
         Ok(with_browser_policy(answer, "no-store"))

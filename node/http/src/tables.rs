@@ -118,7 +118,7 @@ struct TableJson<'a> {
 }
 
 impl<'a> TableJson<'a> {
-    fn of(table: &'a TableDefinition) -> Self {
+    fn of(requester: &Requester, table: &'a TableDefinition) -> Self {
         let TableOptions { read_level, write_level, policy, ttl_ms, sloppy, .. } = table.options;
         Self {
             name: &table.name,
@@ -137,7 +137,7 @@ impl<'a> TableJson<'a> {
             feed: feed_json(table),
             indexes: table.indexes().iter().map(index_json).collect(),
             recovery: recovery_json(table, Tokio::start().wall()),
-            restore: restore_json(table),
+            restore: restore_json(&requester.censor(table)),
             quota: quota_json(table),
             unconfirmed: Vec::new(),
             size: None,
@@ -146,8 +146,8 @@ impl<'a> TableJson<'a> {
 }
 
 /// A table as `GET /v1/tables` lists it, without its size.
-pub(crate) fn definition_json(table: &TableDefinition) -> Json {
-    json!(TableJson::of(table))
+pub(crate) fn definition_json(requester: &Requester, table: &TableDefinition) -> Json {
+    json!(TableJson::of(requester, table))
 }
 
 /// Answers `GET /v1/tables` with the tables in which the client has a role, from the newest cluster record.
@@ -196,7 +196,7 @@ async fn shown<'a>(
     tables: &'a [TableDefinition],
     with_size: bool,
 ) -> Vec<TableJson<'a>> {
-    let mut shown: Vec<_> = tables.iter().map(TableJson::of).collect();
+    let mut shown: Vec<_> = tables.iter().map(|table| TableJson::of(requester, table)).collect();
     if with_size {
         for (table, size) in shown.iter_mut().zip(requester.table_sizes(client, tables).await) {
             table.size = size.map(size_json);
@@ -229,7 +229,7 @@ async fn create(
     let differs = existed || is_plain;
     let record = create_table(&client, table).await.map_err(|error| refusal(error, differs))?;
     let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
-    Ok(response::json(status, &changed(&record, name)?))
+    Ok(response::json(status, &changed(requester, &record, name)?))
 }
 
 async fn alter(
@@ -266,7 +266,10 @@ async fn alter(
         }),
     };
     let record = record.map_err(|error| refusal(error, false))?;
-    Ok(response::json(StatusCode::OK, &TableJson { unconfirmed, ..changed(&record, name)? }))
+    Ok(response::json(
+        StatusCode::OK,
+        &TableJson { unconfirmed, ..changed(requester, &record, name)? },
+    ))
 }
 
 /// The problem of a change that a node has refused. Usually a table with this name has other options (`differs`).
@@ -281,12 +284,16 @@ pub(crate) fn refusal(error: TableChangeError, differs: bool) -> Problem {
 }
 
 /// The answer to a change that has been made: the table, as the new cluster record has it.
-fn changed<'a>(record: &'a ClusterRecord, name: &str) -> Result<TableJson<'a>, Problem> {
+fn changed<'a>(
+    requester: &Requester,
+    record: &'a ClusterRecord,
+    name: &str,
+) -> Result<TableJson<'a>, Problem> {
     let Some(table) = record.table(name) else {
         let detail = "the change was made, but another client has dropped the table since";
         return Err(Problem::unknown(detail));
     };
-    Ok(TableJson::of(table))
+    Ok(TableJson::of(requester, table))
 }
 
 /// Checks `If-Match` and `If-None-Match`, and returns whether the table exists. Tables have no entity tags, so only

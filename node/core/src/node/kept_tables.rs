@@ -25,7 +25,8 @@ impl NodeCore {
     ) {
         let tables = self.record().filter(|record| record.epoch >= asked.since).map(|record| {
             let may_read = |name| rights.refuse(Need::Read(name)).is_none();
-            record.kept_tables().filter(|table| may_read(table.role_name())).cloned().collect()
+            let readable = record.kept_tables().filter(|table| may_read(table.role_name()));
+            readable.map(|table| rights.censor(table)).collect()
         });
         let mut turn = turn!(self, now, effects);
         match tables {

@@ -78,7 +78,9 @@ pub(super) fn describe(table: &StoredTable, context: &Context<'_>, cluster: Clus
         "TableClassSummary": settings.class.as_ref().map(|class| json!({ "TableClass": class })),
         "SSEDescription": settings.protections.describe_encryption(context, cluster),
         "RestoreSummary": table.restore.as_ref().map(|restore| json!({
-            "SourceTableArn": crate::table_name::arn(context.region(), cluster, &restore.source_name),
+            "SourceTableArn": Some(&restore.source_name)
+                .filter(|name| context.requester.sees_table(&TableSchema::table_name(name)))
+                .map(|name| crate::table_name::arn(context.region(), cluster, name)),
             "RestoreDateTime": seconds(restore.at.0),
             "RestoreInProgress": restore.state == RestoreState::Copying,
         })),

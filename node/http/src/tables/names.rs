@@ -41,7 +41,7 @@ pub(crate) async fn rename(
         renaming = renaming.replacing(holder);
     }
     let record = client.rename_tables([renaming]).await.map_err(|error| refusal(error, false))?;
-    Ok(response::json(StatusCode::OK, &changed(&record, &stored)?))
+    Ok(response::json(StatusCode::OK, &changed(requester, &record, &stored)?))
 }
 
 pub(crate) async fn truncate(
@@ -49,9 +49,12 @@ pub(crate) async fn truncate(
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let (client, _, TruncationJson {}) = receive(requester, name, request).await?;
+    let (client, table, TruncationJson {}) = receive(requester, name, request).await?;
+    if table.outlasts_drop() {
+        requester.check_room_for_table(&client).await?;
+    }
     let record = client.truncate_table(name).await.map_err(|error| refusal(error, false))?;
-    Ok(response::json(StatusCode::OK, &changed(&record, name)?))
+    Ok(response::json(StatusCode::OK, &changed(requester, &record, name)?))
 }
 
 /// Checks a request, and returns its table and its body.

@@ -194,3 +194,16 @@ async fn the_role_monitor_sees_the_nodes_and_no_key() {
     }
     assert_eq!(monitor.ask("GET", path, b"").await.status, 403);
 }
+
+#[tokio::test]
+async fn an_open_request_ends_when_its_table_gets_the_name_of_another_tenant() {
+    let up = cluster().nodes(1).start();
+    let books = Tenant::new(&up, "books --role read-write --table books-*");
+    for (name, next, expected) in [("books-a", "games-a", "403"), ("books-b", "books-c", "204")] {
+        run(&up, &format!("tables create {name} --policy siblings"));
+        let (mut stream, _) = books.open(&format!("PUT /v1/tables/{name}/keys/k"), 2).await;
+        run(&up, &format!("tables rename {name} {next}"));
+        assert_eq!(status_after(&mut stream, "{}").await, expected, "{next}");
+    }
+    up.fails(&["get", "games-a", "k"], 1, "");
+}
