@@ -89,7 +89,9 @@ fn choose_by_record(parts: &[&Part]) -> Choice {
         let latest = some.iter().find(|part| part.record.epoch == epoch);
         let record = &latest.expect("each epoch is that of a part").record;
         let keeps_tables = |(_, earlier): &(_, &ClusterRecord)| {
-            earlier.visible_tables().all(|table| record.table_by_id(table.id).is_some())
+            earlier
+                .visible_tables()
+                .all(|it| record.table_by_id(it.id).is_some_and(|it| !it.is_kept()))
         };
         match shortage(&some, record) {
             Some(text) => last_shortage = text,

@@ -61,6 +61,8 @@ fn a_late_part_takes_no_table_from_a_complete_backup() {
     let dropped = next(&first, |tables| drop(tables.pop()));
     assert_eq!(choice(&[(1, &first), (2, &first), (3, &dropped)]), (vec![1, 2], true));
     assert_eq!(choice(&[(1, &first), (2, &dropped), (3, &dropped)]), (vec![1, 2, 3], true));
+    let kept = next(&first, |tables| tables[0].dropped = Some(quoit_ring::WallTime(1)));
+    assert_eq!(choice(&[(1, &first), (2, &first), (3, &kept)]), (vec![1, 2], true));
     let same_tables = next(&first, |_| {});
     assert_eq!(choice(&[(1, &first), (2, &first), (3, &same_tables)]), (vec![1, 2, 3], true));
 }
