@@ -114,4 +114,11 @@ impl LargeValues {
             }
         }
     }
+
+    /// Both tables of this moment, for one operation. If they are replaced meanwhile, it fails: a manifest in one pair of tables
+    /// says nothing about the parts in another.
+    fn pinned(&self) -> Self {
+        let record = self.values.driver.record();
+        Self { values: self.values.pinned_in(&record), parts: self.parts.pinned_in(&record) }
+    }
 }

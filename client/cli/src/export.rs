@@ -113,7 +113,9 @@ pub(crate) async fn run(
 ) -> Result<(), CommandError> {
     let name = arguments.name.as_ref().or(arguments.table.as_ref());
     let name = name.expect("the command line has one of the two");
-    let table = arguments.level.apply(tables::find(client, name).await?);
+    // A handle that follows the name would export a part of one table and a part of its successor.
+    let table = client.table_of(tables::find(client, name).await?.definition());
+    let table = arguments.level.apply(table);
     require_values(table.definition())?;
     let notation = Notation::of(table.definition());
     let (format, order) = arguments.layout(&notation)?;

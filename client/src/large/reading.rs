@@ -75,7 +75,7 @@ pub struct LargeReading {
 #[derive(Debug, Clone)]
 pub struct LargeValue {
     pub(super) manifest: Manifest,
-    parts: Table,
+    pub(super) parts: Table,
     written: HybridTime,
 }
 
@@ -115,11 +115,13 @@ impl LargeValues {
     /// # Ok(()) });
     /// ```
     pub async fn get(&self, key: impl IntoKey) -> Result<LargeReading, LargeReadError> {
-        let reading = self.values.get(key).await?;
+        let tables = self.pinned();
+        let reading = tables.values.get(key).await?;
         let siblings = reading.siblings.into_iter().map(|value| {
-            let manifest = Manifest::decode(&value.bytes)
-                .ok_or_else(|| LargeReadError::NotLarge { table: self.values.name().to_owned() })?;
-            Ok(LargeValue { manifest, parts: self.parts.clone(), written: value.written })
+            let manifest = Manifest::decode(&value.bytes).ok_or_else(|| {
+                LargeReadError::NotLarge { table: tables.values.name().to_owned() }
+            })?;
+            Ok(LargeValue { manifest, parts: tables.parts.clone(), written: value.written })
         });
         Ok(LargeReading {
             siblings: siblings.collect::<Result<_, LargeReadError>>()?,

@@ -45,19 +45,20 @@ impl LargeValues {
     /// # Ok(()) });
     /// ```
     pub async fn sweep(&self, older_than: Duration) -> Result<Swept, SweepError> {
+        let tables = self.pinned();
         // Take the time before reading the manifests: parts that are old enough by then have a manifest already, or
         // will never get one.
-        let now = Duration::from_millis(self.parts.driver.runtime.wall().0);
+        let now = Duration::from_millis(tables.parts.driver.runtime.wall().0);
         let before = now.saturating_sub(older_than).as_millis();
         let mut known: BTreeSet<UploadId> = BTreeSet::new();
-        let mut values = self.values.export();
+        let mut values = tables.values.export();
         while let Some(items) = values.next().await? {
             let siblings = items.iter().flat_map(|item| &item.siblings);
             let manifests = siblings.filter_map(|value| Manifest::decode(&value.bytes));
             known.extend(manifests.filter_map(|manifest| manifest.upload));
         }
         let mut swept = Swept::default();
-        let mut parts = self.parts.export();
+        let mut parts = tables.parts.export();
         while let Some(items) = parts.next().await? {
             for item in items {
                 let Some(upload) = UploadId::of_part(&item.key) else { continue };
@@ -65,7 +66,7 @@ impl LargeValues {
                 let written = |at: u64| u128::from(at) < before;
                 let is_old = item.siblings.iter().all(|value| written(value.written.wall().0));
                 if is_old && !known.contains(&upload) {
-                    self.parts.delete(&item.key, &Context::none()).await?;
+                    tables.parts.delete(&item.key, &Context::none()).await?;
                     swept.deleted += 1;
                 }
             }

@@ -76,34 +76,35 @@ impl LargeValues {
         mut input: impl AsyncRead + Unpin,
         over: Option<&LargeReading>,
     ) -> Result<Written, LargeWriteError> {
+        let tables = self.pinned();
         let key = key.into_key();
         let context = over.map_or_else(Context::none, |over| over.context.clone());
-        self.values.check_context(&context).map_err(LargeWriteError::Manifest)?;
+        tables.values.check_context(&context).map_err(LargeWriteError::Manifest)?;
         let first = next_part(&mut input).await.map_err(LargeWriteError::Input)?;
         let manifest = if first.len() < PART_BYTES {
             Manifest { length: first.len() as u64, upload: None, inline: first }
         } else {
-            let upload = UploadId::draw(&*self.parts.driver.runtime);
+            let upload = UploadId::draw(&*tables.parts.driver.runtime);
             let (mut written, mut under_way) = (0, VecDeque::new());
-            match self.put_parts(upload, first, &mut input, &mut written, &mut under_way).await {
+            match tables.put_parts(upload, first, &mut input, &mut written, &mut under_way).await {
                 Ok(length) => Manifest { length, upload: Some(upload), inline: Bytes::new() },
                 Err(error) => {
                     // A deletion is small, and would overtake its part.
                     while !under_way.is_empty() {
-                        let _ = self.end_part(&mut under_way).await;
+                        let _ = tables.end_part(&mut under_way).await;
                     }
-                    self.delete_parts(upload, written).await;
+                    tables.delete_parts(upload, written).await;
                     return Err(error);
                 }
             }
         };
-        let replaced = self.replaced_blindly(&key).await;
-        let put = self.values.put(&key, manifest.encode(), &context).await;
+        let replaced = tables.replaced_blindly(&key).await;
+        let put = tables.values.put(&key, manifest.encode(), &context).await;
         match (&put, manifest.upload) {
-            (Ok(_), _) => self.delete_parts_of(over.or(replaced.as_ref())).await,
+            (Ok(_), _) => tables.delete_parts_of(over.or(replaced.as_ref())).await,
             // If the manifest may have been written, its parts must stay.
             (Err(error), Some(upload)) if !error.is_unknown() => {
-                self.delete_parts(upload, manifest.parts()).await;
+                tables.delete_parts(upload, manifest.parts()).await;
             }
             (Err(_), _) => {}
         }
@@ -126,11 +127,12 @@ impl LargeValues {
         key: impl IntoKey,
         reading: impl Into<Option<&'a LargeReading>>,
     ) -> Result<Written, WriteError> {
+        let tables = self.pinned();
         let (key, reading) = (key.into_key(), reading.into());
         let context = reading.map_or_else(Context::none, |reading| reading.context.clone());
-        let replaced = self.replaced_blindly(&key).await;
-        let deleted = self.values.delete(key, &context).await?;
-        self.delete_parts_of(reading.or(replaced.as_ref())).await;
+        let replaced = tables.replaced_blindly(&key).await;
+        let deleted = tables.values.delete(key, &context).await?;
+        tables.delete_parts_of(reading.or(replaced.as_ref())).await;
         Ok(deleted)
     }
 
@@ -186,7 +188,9 @@ impl LargeValues {
 
     async fn delete_parts_of(&self, reading: Option<&LargeReading>) {
         for value in reading.iter().flat_map(|reading| &reading.siblings) {
-            if let Some(upload) = value.manifest.upload {
+            // A restored table has parts with the same keys, and a manifest that the reading has not replaced.
+            let is_here = value.parts.definition().id == self.parts.definition().id;
+            if let Some(upload) = value.manifest.upload.filter(|_| is_here) {
                 self.delete_parts(upload, value.manifest.parts()).await;
             }
         }

@@ -183,3 +183,28 @@ fn a_protected_table_keeps_its_data_and_takes_its_protection_to_a_new_name() {
     assert_eq!(up.json(&["tables"])["tables"][0]["deletion_protection"], json!(true));
     up.stop();
 }
+
+#[tokio::test]
+async fn a_large_value_is_not_split_between_replaced_tables() {
+    use quoit_client::large::{LargeValues, PART_BYTES};
+    use tokio::io::AsyncWriteExt;
+
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create films");
+    run(&up, "tables create parts");
+    let client = up.client_async().await;
+    let table = async |name| client.table(name).await.expect("it was created");
+    let films = LargeValues::new(table("films").await, table("parts").await).expect("they fit");
+    let (mut writer, reader) = tokio::io::duplex(PART_BYTES);
+    let upload = async {
+        writer.write_all(&vec![1; 8 * PART_BYTES]).await.expect("the upload reads");
+        for name in ["films", "parts"] {
+            client.truncate_table(name).await.expect("the node is up");
+        }
+        drop(writer);
+    };
+    let (put, ()) = join(films.put("film", reader, None), upload).await;
+    put.expect_err("its first parts are gone");
+    assert!(films.get("film").await.expect("the handles follow").siblings.is_empty());
+    films.put("film", &vec![1; 2 * PART_BYTES][..], None).await.expect("the handles follow");
+}
