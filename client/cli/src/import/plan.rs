@@ -19,7 +19,7 @@ use crate::progress::Progress;
 /// The input of an import, before its table is known.
 pub(super) enum Opened {
     /// The text of a file, and its length if that is known.
-    File(Text, Option<u64>),
+    File(Box<Text>, Option<u64>),
     Export(Vec<DataFile>),
 }
 
@@ -27,7 +27,7 @@ pub(super) enum Opened {
 pub(super) enum Plan {
     /// Lines that are stored as values, or rows of CSV that become items.
     Records(Box<Prepared>),
-    Items(ItemReader, Text),
+    Items(ItemReader, Box<Text>),
     Export(ItemReader, Vec<DataFile>),
 }
 
@@ -43,7 +43,7 @@ impl Opened {
         let (input, length) = source::open(path)?;
         let text = read_text(input, length.is_none(), arguments)?;
         let length = length.filter(|_| !text.is_converted);
-        Ok(Self::File(text, length))
+        Ok(Self::File(Box::new(text), length))
     }
 
     /// The options, the feed and the indexes that the input names.
@@ -73,7 +73,7 @@ impl Plan {
     ) -> Result<(Self, Option<u64>), CommandError> {
         match opened {
             Opened::File(text, length) => {
-                let plan = Self::of_text(text, arguments, schema, key_bytes_max)?;
+                let plan = Self::of_text(*text, arguments, schema, key_bytes_max)?;
                 let is_converted = matches!(&plan, Self::Records(it) if it.is_converted);
                 Ok((plan, length.filter(|_| !is_converted)))
             }
@@ -99,7 +99,7 @@ impl Plan {
         } else {
             Dialect::Typed
         };
-        Ok(Self::Items(ItemReader::new(schema, dialect, text.skipped_lines), text))
+        Ok(Self::Items(ItemReader::new(schema, dialect, text.skipped_lines), Box::new(text)))
     }
 
     /// Refuses an input whose first item does not fit. The keys of a table cannot change, so a mistyped key must not leave

@@ -68,7 +68,7 @@ async fn operations_on_one_key_are_done_in_their_order() {
             nodes.ask("POST", &format!("/v1/tables/{table}/batch"), &LINES, batch.as_bytes()).await;
         for (number, lines) in answer.lines().chunks(3).enumerate() {
             assert!(
-                lines[2]["siblings"][0]["value"] == number.to_string(),
+                lines[2]["siblings"][0]["value"].as_str() == Some(&number.to_string()),
                 "{policy}: read {number}"
             );
         }

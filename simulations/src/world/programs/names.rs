@@ -92,7 +92,9 @@ pub(super) async fn run(program: &Program) -> Outcome {
 async fn open(program: &Program) -> Outcome<[Table; 3]> {
     let client = &program.client;
     client.create(like_stock(program, LOG, true)).await?;
-    client.create(like_stock(program, CACHE, program.load_ends_us / 1_000 % 2 == 0)).await?;
+    client
+        .create(like_stock(program, CACHE, (program.load_ends_us / 1_000).is_multiple_of(2)))
+        .await?;
     Ok([client.table(TABLE).await?, client.table(LOG).await?, client.table(CACHE).await?])
 }
 

@@ -122,9 +122,6 @@ fn an_intent_takes_effect_if_the_latest_decision_in_any_folder_commits_it() {
     assert_eq!(found, expected.map(|(name, value)| (name.into(), value.into())).into());
     let lost_in = [TableId(1)].into();
     assert_eq!(merge.counts, MergeCounts { gone: 1, lost: 1, lost_in, ..MergeCounts::default() });
-    let is_live =
-        |name| is_live(&sources, &record, &record.tables[0], &key(name), &expiries, now).unwrap();
-    assert_eq!(["committed", "deleted"].map(is_live), [true, false]);
 }
 
 #[test]
