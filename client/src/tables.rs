@@ -1,6 +1,7 @@
 //! Functions of [`Client`] that create, alter and drop tables.
 
 pub(crate) mod creation;
+mod levels;
 mod names;
 pub(crate) mod quota;
 mod schema;
@@ -105,8 +106,8 @@ impl Client {
     /// Changes the default levels of a table, and the default time to live of its values. Requests that set a level
     /// or a time to live are not affected, and existing values keep their expiry.
     ///
-    /// A read at the new level may miss a write from before the change, unless R + W > N also holds for the new R
-    /// and the old W. Such writes reach all replicas at the next comparison, about once a minute.
+    /// If R falls and R + W > N is to hold, the call first has all replicas compared, so that no read misses an earlier write. That
+    /// needs all members, and the role `admin` for the whole cluster.
     ///
     /// While a member is away, a change of the time to live takes 4 s longer, and a warning in the log names the member. If that
     /// member runs but is cut off, the values that it accepts get the earlier time to live.
@@ -162,10 +163,11 @@ impl Client {
         name: &str,
         alteration: TableAlteration,
     ) -> Result<(Arc<ClusterRecord>, Vec<NodeId>), TableChangeError> {
-        let record = self.record();
+        let record = self.record_for_change().await;
         if let Some(table) = record.table(name) {
             let altered = table.altered(alteration.apply(&table.options));
             altered.check(record.members.len()).map_err(TableChangeError::Options)?;
+            self.prepare_levels(&record, table, &alteration).await?;
         }
         let sets_ttl = alteration.ttl.is_some();
         let record = self

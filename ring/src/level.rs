@@ -52,6 +52,20 @@ pub enum LevelError {
 }
 
 impl Level {
+    /// Number of answers that the level needs from this number of replicas, in whichever datacenters. `None` if the level counts
+    /// single datacenters.
+    pub fn count(self, replicas: usize) -> Option<usize> {
+        match self {
+            Self::One => Some(1),
+            Self::Two => Some(2),
+            Self::Three => Some(3),
+            Self::Exactly(count) => Some(count.into()),
+            Self::Quorum => Some(replicas / 2 + 1),
+            Self::All => Some(replicas),
+            Self::LocalOne | Self::LocalQuorum | Self::EachQuorum => None,
+        }
+    }
+
     /// Number of replicas to wait for, in a table with N = `replication`.
     pub fn required(self, replication: u8) -> Result<u8, LevelError> {
         let majority = replication / 2 + 1;

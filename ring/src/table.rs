@@ -111,6 +111,18 @@ impl Default for TableOptions {
     }
 }
 
+impl TableOptions {
+    /// Whether R + W > N for this number of replicas, so that reads include all acknowledged writes. `false` for `register` tables,
+    /// which ignore levels, and for sloppy tables. A level that counts single datacenters meets only `all`.
+    #[doc(hidden)]
+    pub fn do_levels_meet(&self, replicas: usize) -> bool {
+        let counts = self.read_level.count(replicas).zip(self.write_level.count(replicas));
+        let do_meet = counts.is_some_and(|(read, write)| read + write > replicas)
+            || [self.read_level, self.write_level].contains(&Level::All);
+        do_meet && self.policy != ConflictPolicy::Register && !self.sloppy
+    }
+}
+
 /// Why no table can have these options or this name.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TableOptionsError {

@@ -61,9 +61,8 @@ enum TablesAction {
     Create(CreateArguments),
     /// Change the number of replicas of a table, its default levels, how long its values live, its limits, its feed, or its point-in-time recovery.
     ///
-    /// The new levels hold for requests that name none. Reads may miss writes from before the change until the
-    /// replicas are in sync (`quoit repair status`), unless R + W > N holds for the new R and the old W. Values that
-    /// exist keep the time to live that they have.
+    /// The new levels hold for requests that name none. If R falls and R + W > N is to hold, the command first has all
+    /// replicas compared, so that no read misses an earlier write. Values that exist keep the time to live that they have.
     ///
     /// Another N is only staged: `quoit plan` shows what follows, and `quoit apply` starts it. The table stays in use.
     ///

@@ -185,7 +185,7 @@ impl Client {
     }
 
     /// The newest record that can be had. If no node answers, the change itself reports that.
-    async fn record_for_change(&self) -> Arc<ClusterRecord> {
+    pub(super) async fn record_for_change(&self) -> Arc<ClusterRecord> {
         self.refresh_record().await.unwrap_or_else(|_| self.record())
     }
 

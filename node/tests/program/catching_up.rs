@@ -163,6 +163,22 @@ fn missed_overwrites_are_repaired_without_hints() {
 }
 
 #[test]
+fn a_lower_read_level_misses_no_earlier_write() {
+    // Nothing repairs the victim by itself.
+    let up = cluster().env("QUOIT_REPAIR_HINT_MIB", "0").env("QUOIT_REPAIR_INTERVAL_SECONDS", "0");
+    let (up, text) = (up.start(), unicode_data(100));
+    let lower = ["tables", "alter", "unicode", "--r", "one", "--w", "all"];
+    up.run(&["tables", "create", "unicode"]);
+    up.kill("n2");
+    import(&up, &text, &[]);
+    up.fails(&lower, 3, "n2 does not answer");
+    assert_eq!(up.json(&["tables"])["tables"][0]["w"], "quorum");
+    let victim = up.serve("n2");
+    up.run(&lower);
+    assert_is_whole(&up, victim, &text);
+}
+
+#[test]
 fn hints_are_delivered_although_both_nodes_are_killed() {
     deliver_hints(&unicode_data(SOME_LINES));
 }

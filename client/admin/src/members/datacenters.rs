@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::after_moves;
-use quoit_ring::{ClusterRecord, ConflictPolicy, Level, NodeId, TableOptions, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
 
 use crate::command;
 use crate::status::tables_text;
@@ -41,7 +41,7 @@ impl DatacenterChanges {
             let options = &table.options;
             let replicas =
                 |record: &ClusterRecord| record.replica_count(VnodeIndex(0), table.placement());
-            do_levels_meet(options, replicas(present)) && !do_levels_meet(options, replicas(&after))
+            options.do_levels_meet(replicas(present)) && !options.do_levels_meet(replicas(&after))
         });
         Self {
             is_first: !has_several(present) && has_several(started),
@@ -93,24 +93,6 @@ fn datacenters_of_rows(record: &ClusterRecord) -> BTreeMap<&str, usize> {
     counts
 }
 
-/// Whether R + W > N for the levels of a table, so that its reads include all acknowledged writes. `false` for `register`
-/// tables, which ignore levels, for sloppy tables, and for levels that count single datacenters.
-pub(super) fn do_levels_meet(options: &TableOptions, replicas: usize) -> bool {
-    let count = |level: Level| match level {
-        Level::One => Some(1),
-        Level::Two => Some(2),
-        Level::Three => Some(3),
-        Level::Exactly(count) => Some(usize::from(count)),
-        Level::Quorum => Some(replicas / 2 + 1),
-        Level::All => Some(replicas),
-        Level::LocalOne | Level::LocalQuorum | Level::EachQuorum => None,
-    };
-    let counts = count(options.read_level).zip(count(options.write_level));
-    options.policy != ConflictPolicy::Register
-        && !options.sloppy
-        && counts.is_some_and(|(read, write)| read + write > replicas)
-}
-
 /// The removal of a datacenter from one virtual node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Removal {
@@ -149,6 +131,7 @@ pub(super) fn removals_text(removals: &[Removal]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quoit_ring::Level;
     use quoit_ring::layout::{Change, Staged, apply, plan, rows_after};
     use quoit_ring::{Member, Zone};
 

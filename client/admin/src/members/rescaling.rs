@@ -6,7 +6,6 @@ use quoit_ring::layout::{Change, Layout, Rejected, Rescaling, Stage, apply};
 use quoit_ring::{ClusterRecord, NodeId, Replicas, Table, TableId};
 use serde_json::{Value, json};
 
-use super::datacenters::do_levels_meet;
 use crate::command;
 use crate::durability::{Durability, RiskChanges};
 use crate::json::nodes_json;
@@ -163,8 +162,8 @@ impl Effect {
 
     /// Whether R + W > N holds before the change, but not with the most replicas that a key has during it.
     fn parts_levels(self, table: &Table) -> bool {
-        do_levels_meet(&table.options, self.before)
-            && !do_levels_meet(&table.options, self.before + self.added)
+        table.options.do_levels_meet(self.before)
+            && !table.options.do_levels_meet(self.before + self.added)
     }
 }
 
