@@ -74,7 +74,7 @@ impl std::fmt::Debug for Authentication {
 }
 
 impl Authentication {
-    /// Reads the files that `settings` names. Without the cluster `secret`, the tokens of the record cannot sign.
+    /// Reads the files that `settings` names. Without the cluster `secret`, the tokens that are derived from it are refused.
     ///
     /// # Errors
     /// See [`AuthenticationError`], which names the file and the setting.

@@ -33,6 +33,11 @@ impl Judgement {
         let recorded = authentication.check_connection(caller, gateway.host())?;
         let (rights, expires) =
             authentication.access.judge(&recorded, &caller.remote, credential)?;
+        if let Some(token) =
+            recorded.tokens.iter().find(|it| credential == Credential::Token(it.hash))
+        {
+            authentication.keys.check_secret_of(token)?;
+        }
         Ok(Self {
             credential,
             rights,

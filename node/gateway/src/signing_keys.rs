@@ -19,8 +19,8 @@ const KEYS_MAX: usize = 2_048;
 /// Maximum length of a cached scope, in bytes. The client chooses the region in it.
 const SCOPE_BYTES_MAX: usize = 128;
 
-const NO_SECRET: &str = "this node cannot verify the signature, because it lacks the token secret from which the token was \
-    derived: ask another node, and see `quoit status`";
+const NO_SECRET: &str = "this node lacks the token secret from which the token was derived: ask another node, and see \
+    `quoit status`; after a rotation of the secret, use a new token";
 const IMPORTED: &str =
     "A token of this client was imported, and signs only at nodes whose http.token_file has it.";
 
@@ -83,6 +83,12 @@ impl SigningKeys {
         } else {
             SignatureRefusal::Invalid(format!("{MISMATCH} {IMPORTED}"))
         })
+    }
+
+    /// Refuses a token from a secret that this node does not have. Whoever has stolen a former secret can compute such a token.
+    pub(crate) fn check_secret_of(&self, token: &AccessToken) -> Result<(), Refusal> {
+        let is_trusted = token.salt.is_none() || self.text_of(token).is_some();
+        if is_trusted { Ok(()) } else { Err(Refusal::RulesUnknown(NO_SECRET)) }
     }
 
     fn text_of(&self, token: &AccessToken) -> Option<TokenText> {

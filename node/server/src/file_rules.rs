@@ -88,7 +88,7 @@ impl FileRules {
         }
     }
 
-    /// A problem for the node's status, if the node cannot verify the signatures of some `recorded` tokens.
+    /// A problem for the node's status, if the node lacks the secret of some `recorded` tokens.
     pub(crate) fn secret_problem(&self, recorded: &Access) -> Option<String> {
         let is_known = |token: &AccessToken| {
             self.secret.as_ref().is_some_and(|secret| secret.recover(token).is_some())
@@ -103,7 +103,7 @@ impl FileRules {
             count => format!(" and {count} more"),
         };
         Some(format!(
-            "it lacks the token secret for token {} of {}{more}, and cannot verify their signatures: give it the \
+            "it lacks the token secret for token {} of {}{more}, and refuses them: give it the \
              cluster.secret of the other nodes and reload it, or replace these tokens",
             first.id(),
             first.name

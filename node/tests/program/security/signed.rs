@@ -224,6 +224,9 @@ fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
     fs::write(&path, &new).expect("ours");
     cluster.reload_node(2);
     assert_eq!(cluster.call(2, shop, "GetItem", GET).0, "503 ServiceUnavailable");
+    // Whoever knows the former secret can compute this token.
+    let by_bearer = || cluster.http_of(2, "GET", "/v1/tables", shop.1, "").0;
+    assert_eq!(by_bearer(), 503);
     let status = cluster.does(ADMIN, "status");
     let problem = status.lines().find(|line| line.contains("token secret"));
     assert!(
@@ -234,6 +237,7 @@ fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
     fs::write(&path, format!("{new}\n{former}")).expect("ours");
     cluster.reload_node(2);
     assert_eq!(cluster.call(2, shop, "GetItem", GET).0, DONE);
+    assert_eq!(by_bearer(), 200);
     assert!(!cluster.does(ADMIN, "status").contains("token secret"));
 }
 
