@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quoit_client::Client;
 use quoit_protocol::activity::{Activity, LargeSet, OperationActivity, ShownKey, SlowKey};
-use quoit_protocol::status::{DISK_SIZE_BYTES, NodeStatus, TableStatus};
+use quoit_protocol::status::{DISK_SIZE_BYTES, KEYS_WITHHELD, NodeStatus, TableStatus};
 use quoit_ring::{ClusterRecord, NodeId, TableId};
 use serde_json::{Map, Value, json};
 
@@ -97,6 +97,11 @@ impl ClusterOverview {
         Self::of(view)
     }
 
+    /// Whether the role of this client may see keys. Otherwise the lists of keys are empty, whatever the nodes do.
+    pub fn shows_keys(&self) -> bool {
+        self.view.answers.values().all(|status| status.counter(KEYS_WITHHELD).is_none())
+    }
+
     /// Returns the cluster record that the members were taken from.
     pub fn record(&self) -> &ClusterRecord {
         &self.view.record
@@ -159,9 +164,9 @@ impl ClusterOverview {
             "operations": operations_json(&self.operations),
             "api_operations": operations_json(&self.api_operations),
             "nodes": nodes,
-            "hot_keys": hot_keys.collect::<Vec<_>>(),
-            "large_sets": large_sets.collect::<Vec<_>>(),
-            "slow_keys": slow_keys.collect::<Vec<_>>(),
+            "hot_keys": self.shows_keys().then(|| Vec::from_iter(hot_keys)),
+            "large_sets": self.shows_keys().then(|| Vec::from_iter(large_sets)),
+            "slow_keys": self.shows_keys().then(|| Vec::from_iter(slow_keys)),
             "hints": self.hints_json(),
             "exchanges": self.exchanges_json(),
             "changes": self.view.changes_json(),

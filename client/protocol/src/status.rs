@@ -30,6 +30,9 @@ pub const SERVES_S3: &str = "serves_s3";
 /// The same for the settings with which a node makes backups.
 pub const SERVES_BACKUPS: &str = "serves_backups";
 
+/// Name of the entry that is present if the node has left the keys out of its activity, because the client's role may not see them.
+pub const KEYS_WITHHELD: &str = "keys_withheld";
+
 /// Name of the entry with the limit of refills while clients are active, in bytes per second.
 pub const REFILL_RATE_MAX: &str = "refill_bytes_per_second_max";
 /// Name of the entry with the sum of the rates of each shard's last large refill, in bytes per second.

@@ -18,6 +18,7 @@ use quoit_protocol::feed::TRACKING_SINCE;
 use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::share::SHARE_IS_USED;
+use quoit_protocol::status::KEYS_WITHHELD;
 use quoit_protocol::{
     ClientRequest, ClientResponse, Failure, FailureCode, Seen, SharedRecord, TraceId,
 };
@@ -155,6 +156,7 @@ impl Callers {
                     activity.hot_keys.clear();
                     activity.large_sets.clear();
                     activity.slow_keys.clear();
+                    status.counters.push((KEYS_WITHHELD.to_owned(), 1));
                 }
                 return;
             }

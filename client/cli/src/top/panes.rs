@@ -67,8 +67,11 @@ impl Pane {
     }
 
     /// Returns the text that replaces an empty table.
-    pub(super) fn text_if_empty(self) -> &'static str {
+    pub(super) fn text_if_empty(self, overview: &ClusterOverview) -> &'static str {
         match self {
+            Self::HotKeys | Self::LargeSets | Self::SlowKeys if !overview.shows_keys() => {
+                "this role may not see keys: that needs the role read-only for all tables"
+            }
             Self::Nodes => "no node has answered",
             Self::Operations => "no recent requests",
             Self::HotKeys => "no hot keys",

@@ -11,7 +11,7 @@ pub(super) fn render(overview: &ClusterOverview) -> String {
     for pane in Pane::ALL {
         let rows = pane.rows(overview);
         if rows.rows.is_empty() {
-            text.push_str(&format!("\n{}\n", pane.text_if_empty()));
+            text.push_str(&format!("\n{}\n", pane.text_if_empty(overview)));
         } else {
             text.push_str(&format!("\n{}", grid(&rows)));
         }

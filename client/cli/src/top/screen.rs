@@ -247,7 +247,7 @@ impl Screen {
         let pane = Pane::ALL[at];
         let mut rows = pane.rows(overview);
         if rows.rows.is_empty() {
-            frame.render_widget(Line::from(pane.text_if_empty()).dim(), area);
+            frame.render_widget(Line::from(pane.text_if_empty(overview)).dim(), area);
             return;
         }
         self.sorting.apply(at, &mut rows);

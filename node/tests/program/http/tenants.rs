@@ -188,10 +188,13 @@ async fn the_role_monitor_sees_the_nodes_and_no_key() {
     })
     .await;
     let page = monitor.ask("GET", "/ui/cluster.json", b"").await.json().to_string();
-    let top = succeeds(up.quoit().arg("--client").arg(directory).args(["top", "--json"]));
-    for shown in [page, top] {
+    let top = |form| succeeds(up.quoit().arg("--client").arg(&directory).args(["top", form]));
+    for shown in [page, top("--json")] {
         assert!(shown.contains("serving") && !shown.contains("private"), "{shown}");
+        assert!(shown.replace(' ', "").contains(r#""hot_keys":null"#), "{shown}");
     }
+    let text = top("--once");
+    assert!(text.contains("may not see keys") && !text.contains("no hot keys"), "{text}");
     assert_eq!(monitor.ask("GET", path, b"").await.status, 403);
 }
 
@@ -199,7 +202,7 @@ async fn the_role_monitor_sees_the_nodes_and_no_key() {
 async fn an_open_request_ends_when_its_table_gets_the_name_of_another_tenant() {
     let up = cluster().nodes(1).start();
     let books = Tenant::new(&up, "books --role read-write --table books-*");
-    for (name, next, expected) in [("books-a", "games-a", "403"), ("books-b", "books-c", "204")] {
+    for (name, next, expected) in [("books-a", "games-a", "403"), ("books-b", "books-c", "201")] {
         run(&up, &format!("tables create {name} --policy siblings"));
         let (mut stream, _) = books.open(&format!("PUT /v1/tables/{name}/keys/k"), 2).await;
         run(&up, &format!("tables rename {name} {next}"));
