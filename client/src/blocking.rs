@@ -302,7 +302,7 @@ impl Table {
     /// use quoit_client::{ConditionError, ConflictPolicy, TableOptions};
     ///
     /// let options = TableOptions { replication: 1, policy: ConflictPolicy::Register, ..TableOptions::default() };
-    /// client.create_table("registers", options)?;
+    /// client.wait(client.inner().create_table("registers", options))?;
     /// let names = client.table("registers")?;
     /// names.put_if_absent("alice", "account 17")?;
     /// let late = names.put_if_absent("alice", "account 18");
@@ -327,7 +327,7 @@ impl Table {
     /// use quoit_client::{ConditionError, ConflictPolicy, TableOptions};
     ///
     /// let options = TableOptions { replication: 1, policy: ConflictPolicy::Register, ..TableOptions::default() };
-    /// client.create_table("registers", options)?;
+    /// client.wait(client.inner().create_table("registers", options))?;
     /// let carts = client.table("registers")?;
     /// let empty = carts.get("alice")?.context;
     /// carts.put_if_context("alice", "3 apples", &empty)?;

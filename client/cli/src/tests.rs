@@ -207,7 +207,7 @@ fn every_command_says_what_it_does() {
         ("transact", "Change or read up to 100 keys"),
         ("scan", "List the items of one key"),
         ("watch", "Print the changes of a table"),
-        ("tables", "List, create, alter and drop tables"),
+        ("tables", "List, create, alter, rename, truncate and drop tables"),
         ("import", "Import a CSV or JSON Lines file"),
         ("export", "Write all values of a table"),
         ("status", "Show the state of every node"),

@@ -404,8 +404,18 @@ fn the_definitions_in_an_export_are_no_item_and_count_as_a_line() {
     check_keys("a", first, "--restore", &[]);
     check_refused("a", format!("{first}\n{item}\n{{}}\n").as_bytes(), "--restore", "line 3: ");
     let damaged = format!("{}\n{item}\n", first.replace("feed", "food"));
-    check_refused("a", damaged.as_bytes(), "--restore", "line 1 has no valid definitions");
+    check_refused(
+        "a",
+        damaged.as_bytes(),
+        "--restore",
+        "line 1 has no valid definition of a table",
+    );
     check_keys("a", &damaged, "--restore --skip-lines 1", &["k"]);
     let endless = format!("{}{}}}}}", &first[..first.len() - 2], " ".repeat(5 << 20));
-    check_refused("a", endless.as_bytes(), "--restore", "line 1 has no valid definitions");
+    check_refused(
+        "a",
+        endless.as_bytes(),
+        "--restore",
+        "line 1 has no valid definition of a table",
+    );
 }

@@ -37,6 +37,7 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 /// second or two. Open one more UDP port between the members for each further shard: by default the ports after the
 /// node's own, or those from `[node] shard_port` on.
 #[derive(Debug, Args)]
+#[command(mut_arg("yes", |yes| yes.requires("count")))]
 pub struct ShardsArguments {
     /// The new number of shards of each member: 2, 4, 8, 16, 32 or 64.
     #[arg(value_parser = parse_count)]

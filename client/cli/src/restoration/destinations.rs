@@ -10,7 +10,7 @@
 //! them their real names. So without `--merge`, users see all of the copy or nothing of it.
 
 use quoit_admin::stored_name;
-use quoit_client::{Client, Renaming, Table, TableError, TableId};
+use quoit_client::{Client, Renaming, Table, TableError, TableId, TableOptions};
 
 use super::choice::Choice;
 use super::{creation, staging};
@@ -153,7 +153,7 @@ impl Destinations {
         }
         // The number of replicas and the quota are the operator's decisions about this cluster, and no state of the data.
         let mut model = original.table.clone();
-        model.options.replication = present.replicas_max();
+        model.options = TableOptions { replication: present.replicas_max(), ..model.options };
         model.datacenters.clone_from(&present.datacenters);
         model.replica_choice = present.replica_choice;
         model.quota = present.own_quota();

@@ -385,9 +385,13 @@ mod tests {
     fn nodes_speak_the_newest_protocol_that_both_know() {
         let speaks = |min, max| PeerHello { version_min: min, version_max: max, ..hello(2) };
         let own = PeerHello { node: NodeId(1), ..speaks(PEER_VERSION_MIN, PEER_VERSION) };
-        for (theirs, version) in
-            [(speaks(5, 5), 5), (speaks(5, 6), 6), (speaks(5, 7), 7), (speaks(6, 9), 8)]
-        {
+        for (theirs, version) in [
+            (speaks(5, 5), 5),
+            (speaks(5, 6), 6),
+            (speaks(5, 7), 7),
+            (speaks(5, 8), 8),
+            (speaks(6, PEER_VERSION + 1), PEER_VERSION),
+        ] {
             assert_eq!(judge(&own, &theirs, NodeId(2)), Ok(()));
             assert_eq!(judge(&theirs, &own, NodeId(1)), Ok(()));
             assert_eq!(
@@ -396,7 +400,7 @@ mod tests {
             );
         }
         assert!(judge(&own, &speaks(4, 4), NodeId(2)).is_err());
-        assert!(judge(&own, &speaks(9, 9), NodeId(2)).is_err());
+        assert!(judge(&own, &speaks(PEER_VERSION + 1, PEER_VERSION + 1), NodeId(2)).is_err());
     }
 
     #[test]

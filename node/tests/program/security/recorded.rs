@@ -133,7 +133,12 @@ fn a_node_that_was_away_or_has_lost_its_disk_gets_the_rules_before_it_serves() {
     assert!(!fs::read_to_string(manifest).expect("it was made").contains(old));
     let parts =
         (1..=3).map(|node| format!(" {}/data/snapshots/first", cluster.node(node).display()));
-    cluster.fails(ADMIN, &format!("restore{}", parts.collect::<String>()), 0, "are not restored");
+    cluster.fails(
+        ADMIN,
+        &format!("restore --merge --yes{}", parts.collect::<String>()),
+        0,
+        "are not restored",
+    );
 
     cluster.kill("n3");
     let behind = "n3 may still use the old rules";
