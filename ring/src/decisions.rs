@@ -60,8 +60,8 @@ impl ClusterRecord {
         self.tables.iter().filter(|table| self.is_retired(table))
     }
 
-    /// The registry comes last: the oldest of the tables of decisions with the most replicas. Before it are the former registries, which
-    /// have fewer replicas, and may still know recent ids.
+    /// The registry comes last: the oldest of the tables of decisions whose majority is the hardest to lose. That is the greatest odd number
+    /// of replicas, if it bears as many failures as the greatest even one. Before it are the former registries, which may still know recent ids.
     ///
     /// A registry outlives its owner as long as another `register` table has the same replicas, because it then needs no further seats.
     pub fn registries(&self) -> Vec<TableId> {
@@ -72,12 +72,13 @@ impl ClusterRecord {
                     && it.datacenters == table.datacenters
             })
         };
-        let (mut registries, mut most) = (Vec::new(), 0);
+        let (mut registries, mut most) = (Vec::new(), None);
         for table in self.tables_of_decisions() {
             let replicas = self.replica_count(VnodeIndex(0), table.placement());
-            if replicas > most && (!self.is_retired(table) || has_peer(table)) {
+            let strength = Some((replicas.div_ceil(2), replicas % 2));
+            if strength > most && (!self.is_retired(table) || has_peer(table)) {
                 registries.push(table.id);
-                most = replicas;
+                most = strength;
             }
         }
         registries

@@ -4,7 +4,7 @@
 //! writes a **reservation** there before its commit, under the key of its decision. If the registry is the home, the commit itself takes
 //! that key, and no reservation is needed. The decision stays at the home, so no repetition depends on the registry.
 //!
-//! Former registries have fewer replicas than the call may rely on. So they are asked too, but skipped if they fail.
+//! Former registries fail sooner than the tables of the call may. So they are asked too, but skipped if they fail.
 
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::TableId;

@@ -93,12 +93,11 @@ fn decisions_finish_the_change_of_n_during_which_their_table_is_dropped() {
 
 #[test]
 fn a_named_id_pays_once_although_a_change_of_n_has_moved_its_home() {
-    // The new home is the registry, where the calls meet anyway.
+    // One home is the registry, where the calls meet anyway.
     pay_before_and_after_a_change_of_n(Bank::in_world(World::sized(3, 4, 4, often)));
 
     let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
-    let wide = TableOptions { replication: 4, ..options(ConflictPolicy::Register) };
-    let table = bank.world.table("registry", wide);
+    let table = bank.world.table("registry", options(ConflictPolicy::Register));
     bank.run(node(1), vec![Step { table, ..bank.add("first", 1) }]);
     pay_before_and_after_a_change_of_n(bank);
 }

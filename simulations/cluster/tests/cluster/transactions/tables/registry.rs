@@ -130,6 +130,17 @@ fn a_former_registry_is_asked_but_its_outage_stops_no_table_with_more_replicas()
 }
 
 #[test]
+fn the_outage_of_a_table_with_four_replicas_stops_none_with_three() {
+    let mut bank = Bank::in_world(World::sized(3, 4, 4, often));
+    let four = TableOptions { replication: 4, ..options(ConflictPolicy::Register) };
+    let (even, odd) = (bank.world.table("even", four), bank.table);
+    assert_eq!([bank.pay(1, "a", even), bank.pay(1, "a", odd)], [Done, Mismatch]);
+    let replicas = bank.world.primaries(even, "b");
+    replicas[2..].iter().for_each(|it| bank.world.crash(*it, false));
+    assert_eq!(bank.pay(replicas[0].0, "b", odd), Done);
+}
+
+#[test]
 fn a_repetition_whose_home_has_moved_to_the_registry_finds_its_commit() {
     let mut bank = Bank::in_world(World::placed(3, &WEST_AND_EAST, 4, often));
     let (registry, other) =
