@@ -141,7 +141,8 @@ pub(crate) const PASS_MS: u64 = 8_000;
 impl Extras {
     /// Whether any table has a feed, an index or a history.
     pub(crate) fn has_tracked_tables(&self) -> bool {
-        self.tracking.is_some() || self.has_limits || self.has_outage || self.bank.is_some()
+        let has_program = self.bank.is_some() || self.stock.is_some();
+        self.tracking.is_some() || self.has_limits || self.has_outage || has_program
     }
 }
 

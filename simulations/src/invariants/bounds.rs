@@ -41,6 +41,7 @@ impl Bounds {
             schedule.extras.transactions.is_some()
                 || schedule.extras.has_limits
                 || schedule.extras.bank.is_some()
+                || schedule.extras.stock.is_some()
                 || schedule.extras.has_outage,
             schedule.extras.has_tracked_tables(),
         );
