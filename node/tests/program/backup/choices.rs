@@ -119,7 +119,10 @@ fn a_restore_that_fails_leaves_all_tables_as_they_were_and_revocations_come_firs
 /// Begins an import from a pipe, and returns once it fills its table.
 fn begin_import(up: &Up, table: &str) -> Child {
     let mut import = up.command(&["import", "-", "--restore", "--create", "--policy", "latest"]);
-    let import = import.args(["--table", table]).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let import = import
+        .args(["--table", table, "--allow", "repeated-keys"])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut import = import.spawn().unwrap();
     import.stdin.as_mut().unwrap().write_all(LINE.repeat(2_000).as_bytes()).unwrap();
     until("the import has its table", || names(up).iter().any(|it| it.starts_with(table)));

@@ -89,7 +89,7 @@ pub(super) fn bad_input_has_its_exit_code_and_its_reason(files: &Files<'_>, cler
         up.fails(&["transact", &files.of(&actions)], 2, reason);
     }
     up.fails(&["transact", &files.of_bytes("")], 2, "has no transaction");
-    up.fails(&["transact", &files.of_bytes("```json\n{}\n```\n")], 2, "text with a code fence");
+    up.fails(&["transact", &files.of_bytes("```json\n{}\n```\n")], 2, "write a JSON object");
     let file = files.of(&[first(), put("users", "a", "1")]);
     let mut as_clerk = up.quoit();
     as_clerk.arg("--client").arg(clerk).args(["transact", &file]);

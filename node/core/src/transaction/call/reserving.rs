@@ -108,7 +108,13 @@ impl Call {
         let present = registries.last().copied();
         let home = self.decision.as_ref().map(|decision| decision.table);
         let can_answer = |table| turn.cluster.outage(table, &self.parts.id).is_none();
-        registries.retain(|it| Some(*it) != home && (Some(*it) == present || can_answer(*it)));
+        // A reservation leaves no room for a commit, so a call with reservations in all its tables would have no home left.
+        let record = turn.cluster.consensus.current();
+        let tables = self.parts.steps.iter().filter_map(|step| record?.table_by_id(step.table));
+        let may_be_home = |table| tables.clone().any(|it| it.decisions == Some(table));
+        registries.retain(|it| {
+            Some(*it) != home && (Some(*it) == present || (can_answer(*it) && !may_be_home(*it)))
+        });
         self.registries = registries;
     }
 
