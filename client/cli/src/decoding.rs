@@ -12,8 +12,10 @@ use crate::definitions::Definitions;
 use crate::import::items::folder::listed_files;
 use crate::import::items::objects::{self, Dialect};
 use crate::import::items::splitter::{Content, Piece, Splitter};
+use crate::import::records::RecordCutter;
+use crate::import::syntax::Syntax;
 
-/// Checks the reading of a file with items, of manifests and of definitions. The pieces must be the same however the text arrives. The
+/// Checks the reading of a file with items, of CSV, of manifests and of definitions. The pieces must be the same however the text arrives. The
 /// first input byte is the size of its parts; the rest is the text.
 pub fn imported_items(bytes: &[u8]) {
     let Some((&size, text)) = bytes.split_first() else { return };
@@ -28,6 +30,7 @@ pub fn imported_items(bytes: &[u8]) {
             }
         }
     }
+    check_csv(text);
     if let Ok(definitions) = Definitions::of_line(text) {
         let again = Definitions::of_line(definitions.line().as_bytes());
         assert_eq!(again, Ok(definitions), "what is written reads back");
@@ -62,7 +65,31 @@ fn pieces(text: &[u8], size: usize, dialect: Dialect) -> Vec<Piece> {
 }
 
 fn check_object(object: &[u8], line: u64, dialect: Dialect) {
-    let Ok(item) = objects::item(object, line, "id", dialect) else { return };
+    let items = objects::items(object, line, "id", dialect, "t").items;
+    items.into_iter().filter_map(|(_, item)| item.ok()).for_each(check_item);
+}
+
+/// Any bytes come back from a field of CSV, in each syntax. No bytes break the reading of a record.
+fn check_csv(text: &[u8]) {
+    for (quoting, has_escapes) in [(true, false), (true, true), (false, true)] {
+        let syntax = Syntax { delimiter: b',', quoting, has_escapes };
+        assert_eq!(syntax.count_fields(text), syntax.fields(text).count());
+        let written = text.iter().flat_map(|&byte| match byte {
+            b'\\' | b'"' | b',' | b'\n' if has_escapes => vec![b'\\', byte],
+            b'"' => vec![byte; 2],
+            _ => vec![byte],
+        });
+        let quote = quoting.then_some(b'"');
+        let field = Vec::from_iter(quote.into_iter().chain(written).chain(quote));
+        let line = [b"a,", &field[..], b",", &field].concat();
+        let file = [&line[..], b"\nb"].concat();
+        let cut = RecordCutter::new(&file[..], Some(syntax), file.len()).next();
+        assert_eq!(cut.ok().flatten().map(|cut| cut.record), Some(Ok(line.clone())));
+        assert_eq!(Vec::from_iter(syntax.fields(&line)), [b"a", text, text]);
+    }
+}
+
+fn check_item(item: Item) {
     let Ok(stored) = item.encode() else { return };
     assert_eq!(Item::decode(&stored).as_ref(), Ok(&item), "an item is stored as it is");
     let exported = format!("{{\"Item\":{}}}", item.to_json());

@@ -5,34 +5,36 @@
 //! writer keeps a limited number of rows and bytes in flight.
 //!
 //! Files come from many programs. [`source`] converts their bytes to text, and [`form`] determines how the text
-//! is split into rows. A file that cannot be read correctly is refused before anything is stored. Rows that may
-//! be wrong are stored with a warning ([`warnings`]): when a problem first occurs, since a pipe may never end,
-//! and at the end with the number of rows.
+//! is split into rows. A file that cannot be read correctly is refused before anything is stored. A row that may
+//! not be stored as the file means it is malformed, unless the user allows its kind ([`warnings`]).
 
 mod arguments;
-mod binary;
 pub(crate) mod columns;
 mod delimiter;
 mod destination;
 mod exported;
 mod form;
+mod header;
 pub(crate) mod items;
 mod json;
 pub(crate) mod malformed;
 mod plan;
 pub(crate) mod reader;
 pub(crate) mod records;
+mod repeats;
 mod report;
+mod scrutiny;
 pub(crate) mod source;
+pub(crate) mod syntax;
 mod table;
 #[cfg(test)]
 mod tests;
-mod unsupported;
 mod warnings;
 mod writer;
 
 use std::time::Duration;
 
+use quoit_admin::Notation;
 use quoit_client::{Client, ConflictPolicy};
 
 use crate::arguments::ConnectionOptions;
@@ -104,6 +106,7 @@ pub(crate) async fn run(
         note(COUNTERS_GO_BACK);
     }
     let has_items = table.schema().is_some();
+    let notation = table.definition().schema.clone().map(Notation::from).unwrap_or_default();
     let table = arguments
         .levels
         .apply(table)
@@ -117,7 +120,10 @@ pub(crate) async fn run(
     writer.lead_ms = lead_ms;
     writer.prints_notes = !output.is_json();
     writer.is_staged = is_staged;
-    let mut result = plan.run(&mut writer, &mut progress).await;
+    writer.allowed.clone_from(&arguments.allow);
+    writer.notation = notation;
+    let mut result =
+        plan.run(&mut writer, &mut progress).await.and_then(|end| writer.conclude(end));
     let seconds = progress.seconds();
     progress.finish();
     if result.is_ok() {

@@ -8,12 +8,16 @@ mod staging;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_client::{
-    ConflictPolicy, Context, Expiry, FailureCode, Key, Limits, Profile, Table, Throttling, Value,
-    WriteError,
+    Cause, ConflictPolicy, Context, Expiry, FailureCode, Key, Limits, Profile, Table, Throttling,
+    Value, WriteError,
 };
+
+use quoit_protocol::Backoff;
+use tokio::time::{Instant, sleep};
 
 use crate::clock::now_ms;
 
@@ -25,6 +29,9 @@ pub use staging::is_staged;
 /// Maximum number of times that the values of a key are written. If the client has sent one of several siblings
 /// twice, the key may hold it twice, and all are written again.
 const ROUNDS_MAX: u32 = 4;
+/// For how long the write of a key is repeated while nodes refuse it as overloaded, and the pauses in between.
+const OVERLOAD_PATIENCE: Duration = Duration::from_secs(10 * 60);
+const OVERLOAD_PAUSES: Backoff = Backoff::new(100, 5_000);
 /// Maximum difference of two times of expiry that count as equal if the nodes do not know exact times.
 const INEXACT_MS_MAX: u64 = 60_000;
 
@@ -161,13 +168,37 @@ impl Restoration {
     ) -> Result<bool, WriteError> {
         if self.nodes.are_too_many(values) {
             let exempt = self.table.with_profile(&Profile::new().throttling(Throttling::Exempt));
-            return self.nodes.replace(&exempt, key, values, reads_first).await;
+            return self.nodes.replace_patiently(&exempt, key, values, reads_first).await;
         }
-        self.nodes.replace(&self.table, key, values, reads_first).await
+        self.nodes.replace_patiently(&self.table, key, values, reads_first).await
     }
 }
 
 impl KnownNodes {
+    /// Waits while the cluster is overloaded. Nobody waits for a single key of a copy, and a failure would end all of it.
+    async fn replace_patiently(
+        &self,
+        table: &impl Target,
+        key: &Key,
+        values: &[StoredValue],
+        mut reads_first: bool,
+    ) -> Result<bool, WriteError> {
+        let (began, mut pauses) = (Instant::now(), OVERLOAD_PAUSES);
+        loop {
+            match self.replace(table, key, values, reads_first).await {
+                Err(error)
+                    if error.class() == Cause::Overloaded.not_done()
+                        && began.elapsed() < OVERLOAD_PATIENCE =>
+                {
+                    sleep(pauses.pause()).await
+                }
+                result => return result,
+            }
+            // Some of the siblings may have been written.
+            reads_first |= table.keeps_siblings();
+        }
+    }
+
     /// Whether a key has more siblings than writers may add. Both sides of an outage can fill a key up to the limit.
     fn are_too_many(&self, values: &[StoredValue]) -> bool {
         values.len() > usize::from(self.limits.siblings_max)

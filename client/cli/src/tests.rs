@@ -8,6 +8,7 @@ use crate::export::sorter::{Line, Sorter};
 use crate::import::columns::KeyFinder;
 use crate::import::reader::{FromReader, Reader};
 use crate::import::records::RecordCutter;
+use crate::import::syntax::Syntax;
 
 #[derive(Debug, Parser)]
 #[command(name = "quoit")]
@@ -251,8 +252,8 @@ fn a_missing_directory_is_bad_input_that_names_the_file() {
 /// import recommends no order.
 fn there_and_back(file: &[u8]) -> Option<Vec<u8>> {
     let input: Box<dyn std::io::Read + Send> = Box::new(std::io::Cursor::new(file.to_vec()));
-    let cutter = RecordCutter::new(input, Some(b';'), 1 << 20);
-    let finder = KeyFinder::Csv { delimiter: b';', quoting: true, key: 0, sort: None };
+    let cutter = RecordCutter::new(input, Some(Syntax::SEMICOLONS), 1 << 20);
+    let finder = KeyFinder::Csv { syntax: Syntax::SEMICOLONS, key: 0, sort: None };
     let mut receiver = Reader::new(cutter, finder, 4_096).start();
     let (mut stored, mut end) = (Vec::new(), None);
     while let Some(message) = receiver.blocking_recv() {
@@ -295,7 +296,7 @@ fn a_file_like_unicode_data_comes_back_byte_for_byte() {
 proptest! {
     #[test]
     fn a_file_of_ascending_keys_comes_back_byte_for_byte(
-        keys in prop::collection::btree_set("[a-c1-3]{1,3}", 1..40),
+        keys in prop::collection::btree_set("k[a-c1-3]{0,3}", 1..40),
         rest in "[a \\r\u{e9}]{0,3}",
         quoted in "(|\"x\n;y\"\r?)",
         is_open: bool,

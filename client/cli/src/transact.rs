@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::arguments::ConnectionOptions;
 use crate::change::{shown, shown_value};
 use crate::failure::{CommandError, missing_table};
-use crate::import::source::{self, SourceError};
+use crate::import::source;
 use crate::output::{Output, note};
 use crate::render::Grid;
 use crate::tables;
@@ -64,19 +64,17 @@ fn read(path: &Path) -> Result<WrittenTransaction, CommandError> {
         note("type the actions as JSON; Ctrl-D at the start of a line ends them");
     }
     let (input, _) = source::open(path)?;
-    let text = source::text(input, false, None).map_err(|error| match error {
-        SourceError::Io(_) => wrong(error.to_string()),
-        // The format's own advice is for imports.
-        SourceError::UnsupportedFormat(format) => {
-            wrong(format!("it is {}: save the JSON alone, as UTF-8 text", format.what))
-        }
-    })?;
+    let unreadable = |error| wrong(format!("it cannot be read: {error}"));
+    let text = source::text(input, false, None).map_err(unreadable)?;
     let (mut json, bytes_max) = (Vec::new(), u64::from(TRANSACTION_JSON_BYTES_MAX));
     let read = text.input.take(bytes_max + 1).read_to_end(&mut json);
-    if read.map_err(|error| wrong(format!("it cannot be read: {error}")))? as u64 > bytes_max {
+    if read.map_err(unreadable)? as u64 > bytes_max {
         return Err(wrong(
             "it has more than 16 MiB, and keys and values may have 4 MiB: split it".to_owned(),
         ));
+    }
+    if text.is_decoded && source::is_damaged(&json) {
+        return Err(wrong("it has bytes that are not valid in its encoding".to_owned()));
     }
     WrittenTransaction::read(&json, ContextText::Hexadecimal).map_err(|it| wrong(it.to_string()))
 }

@@ -8,6 +8,9 @@ use http_body_util::Full;
 use hyper::Uri;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::HeaderValue;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -15,11 +18,13 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tower_service::Service;
 
 /// Sends requests over a connection. The connection is closed when this value is dropped.
 pub(super) type Sender = SendRequest<Full<Bytes>>;
 
 /// The URL of an endpoint.
+#[derive(Clone)]
 pub struct Address {
     pub(super) url: String,
     /// The value of the header `Host`.
@@ -28,6 +33,8 @@ pub struct Address {
     host: String,
     port: u16,
     tls: Option<(TlsConnector, ServerName<'static>)>,
+    /// The proxy that connects to the host.
+    proxy: Option<Intercept>,
 }
 
 /// Why a URL cannot be used. Nothing was sent.
@@ -44,6 +51,9 @@ pub enum AddressError {
         "no authority for HTTPS is known: set AWS_CA_BUNDLE to a PEM file with its certificate"
     )]
     NoAuthority,
+    /// The URL of the proxy is malformed, or of another kind. It may have a password, so the message does not repeat it.
+    #[error("HTTPS_PROXY is no URL such as http://proxy.example.com:3128")]
+    Proxy,
 }
 
 impl Address {
@@ -74,7 +84,24 @@ impl Address {
             port: if has_port { authority.port_u16().ok_or_else(wrong)? } else { default_port },
             host,
             tls,
+            proxy: None,
         })
+    }
+
+    /// Reaches an endpoint with HTTPS through a proxy, unless its host is among the `exceptions`. The texts are those of the
+    /// variables `HTTPS_PROXY` and `NO_PROXY`.
+    ///
+    /// # Errors
+    /// [`AddressError::Proxy`].
+    pub fn through(self, proxy: &str, exceptions: &str) -> Result<Self, AddressError> {
+        let uri = self.url.parse().map_err(|_| AddressError::NoUrl)?;
+        let is_meant = Matcher::builder().https("proxy").no(exceptions).build().intercept(&uri);
+        if is_meant.is_none() {
+            return Ok(self);
+        }
+        let proxy = Matcher::builder().https(proxy).build().intercept(&uri);
+        let proxy = proxy.filter(|it| it.uri().scheme_str() == Some("http"));
+        Ok(Self { proxy: Some(proxy.ok_or(AddressError::Proxy)?), ..self })
     }
 
     /// The name or the IP address of the host.
@@ -83,13 +110,25 @@ impl Address {
     }
 
     pub(super) async fn connect(&self) -> Result<Sender, Box<dyn Error + Send + Sync>> {
-        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        let stream = match &self.proxy {
+            Some(proxy) => tunnel(proxy, self.url.parse()?).await?,
+            None => TcpStream::connect((self.host.as_str(), self.port)).await?,
+        };
         stream.set_nodelay(true)?;
         Ok(match &self.tls {
             Some((tls, name)) => start(tls.connect(name.clone(), stream).await?).await?,
             None => start(stream).await?,
         })
     }
+}
+
+async fn tunnel(proxy: &Intercept, to: Uri) -> Result<TcpStream, String> {
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    let connected = tunnel.call(to).await.map(TokioIo::into_inner);
+    connected.map_err(|error| format!("{error} (the proxy is {}, from HTTPS_PROXY)", proxy.uri()))
 }
 
 async fn start(
@@ -126,6 +165,27 @@ fn connector(bundle: Option<&str>) -> Result<TlsConnector, AddressError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_proxy_serves_only_https_and_no_exceptions() {
+        let proxy_of = |url: &str, proxy: &str| {
+            let address = Address { url: url.to_owned(), ..Address::parse("http://a", None)? };
+            Ok(address
+                .through(proxy, "inner.example, 10.0.0.0/8")?
+                .proxy
+                .map(|it| it.uri().to_string()))
+        };
+        assert_eq!(
+            proxy_of("https://a.example", "proxy:3128"),
+            Ok(Some("http://proxy:3128/".to_owned()))
+        );
+        for url in ["http://a.example", "https://q.inner.example:8201", "https://10.1.2.3"] {
+            assert_eq!(proxy_of(url, "proxy:3128"), Ok(None), "{url}");
+        }
+        for proxy in ["socks5://proxy", "http://", "two words"] {
+            assert_eq!(proxy_of("https://a.example", proxy), Err(AddressError::Proxy), "{proxy}");
+        }
+    }
 
     #[test]
     fn an_endpoint_is_a_url_with_a_scheme_and_a_host() {

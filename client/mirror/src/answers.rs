@@ -92,9 +92,7 @@ pub(crate) struct Records {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
-    pub(crate) event_name: String,
     pub(crate) dynamodb: Modification,
 }
 
@@ -102,7 +100,6 @@ pub(crate) struct Record {
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Modification {
     pub(crate) keys: Checked,
-    pub(crate) new_image: Option<Checked>,
     pub(crate) sequence_number: String,
     /// In seconds since 1970.
     pub(crate) approximate_creation_date_time: Option<f64>,

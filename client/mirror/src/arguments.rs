@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 
+use crate::credentials::aws_region;
+
 /// Maximum number of segments of a Scan.
 pub(crate) const SEGMENTS_MAX: u16 = 256;
 /// Maximum length of the part of a table's name that is in the name of its state file, in characters.
@@ -16,6 +18,7 @@ const FILE_NAME_CHARACTERS_MAX: usize = 64;
 ///
 /// The source's credentials are those of --from-profile, or else the variables FROM_AWS_ACCESS_KEY_ID,
 /// FROM_AWS_SECRET_ACCESS_KEY and FROM_AWS_SESSION_TOKEN. The target has --to-profile, and variables that begin with TO_.
+/// HTTPS_PROXY and NO_PROXY apply to both sides.
 #[derive(Debug, Clone, Args)]
 pub struct MirrorArguments {
     /// The endpoint of the source.
@@ -33,7 +36,7 @@ pub struct MirrorArguments {
     /// Only compare both tables, and print the keys that differ. The exit code is 1 if there are any.
     #[arg(long, conflicts_with_all = ["until_caught_up", "overwrite", "enable_stream", "state", "settle"])]
     pub(crate) verify: bool,
-    /// End as soon as the lag is zero.
+    /// Once the lag is zero, compare both tables, and end if they are equal.
     #[arg(long)]
     pub(crate) until_caught_up: bool,
     /// Accept a target that has items. Those that the source lacks are DELETED, and the others are replaced.
@@ -62,10 +65,10 @@ pub struct MirrorArguments {
     /// The source's endpoint of DynamoDB Streams. AWS needs it [default: that of --from].
     #[arg(long, value_name = "URL")]
     pub(crate) from_streams: Option<String>,
-    /// The profile in ~/.aws with the source's access key.
+    /// The profile in ~/.aws with the source's access key or credential_process.
     #[arg(long, value_name = "NAME")]
     pub(crate) from_profile: Option<String>,
-    /// The profile in ~/.aws with the target's access key.
+    /// The profile in ~/.aws with the target's access key or credential_process.
     #[arg(long, value_name = "NAME")]
     pub(crate) to_profile: Option<String>,
     /// The source's region [default: that in a URL of AWS, or that of the profile, or us-east-1].
@@ -79,6 +82,10 @@ pub struct MirrorArguments {
 impl MirrorArguments {
     pub(crate) fn target_table(&self) -> &str {
         self.to_table.as_deref().unwrap_or(&self.table)
+    }
+
+    pub(crate) fn is_target_in_aws(&self) -> bool {
+        self.to.split(['/', ':']).any(|part| aws_region(part).is_some())
     }
 
     /// By default each direction has its own file, so that swapping the URLs begins a new mirror.

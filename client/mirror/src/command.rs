@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use quoit_cli::{CommandError, ConnectionOptions, note, when_interrupted};
-use quoit_dynamodb_client::{Address, Endpoints};
+use quoit_dynamodb_client::Address;
 
 use crate::credentials::{Access, Variables, aws_region};
 use crate::service::Side;
 use crate::terminal::Terminal;
-use crate::transport::Http;
+use crate::transport::Route;
 use crate::{MirrorArguments, Observer};
 
 /// Default of `--timeout-ms`. A page may have megabytes, and cross an ocean.
@@ -48,26 +48,28 @@ pub async fn execute(
         host: from.host(),
         profile: arguments.from_profile.as_deref(),
         region: arguments.from_region.as_deref(),
+        variables,
     };
     let target = Access {
         side: Side::Target,
         host: to.host(),
         profile: arguments.to_profile.as_deref(),
         region: arguments.to_region.as_deref(),
+        variables,
     };
-    let source_signer = source.signer(variables)?;
-    let target_signer = target.signer(variables)?;
-    let endpoints = |address, signer| Endpoints::new(vec![address], signer, timeout);
-    let source = Http {
-        tables: endpoints(from, source_signer.clone()),
-        streams: streams.map(|address| endpoints(address, source_signer)),
-    };
-    let target = Http { tables: endpoints(to, target_signer), streams: None };
+    let source = Route { access: source, tables: &from, streams: streams.as_ref(), timeout };
+    let target = Route { access: target, tables: &to, streams: None, timeout };
+    let (source, target) = (source.open().await?, target.open().await?);
     crate::mirror(arguments, &source, &target, observer).await
 }
 
 fn address(option: &str, url: &str, variables: Variables<'_>) -> Result<Address, CommandError> {
+    let either = |name: &str| variables(name).or_else(|| variables(&name.to_lowercase()));
     Address::parse(url, variables("AWS_CA_BUNDLE").as_deref())
+        .and_then(|address| match either("HTTPS_PROXY") {
+            Some(proxy) => address.through(&proxy, &either("NO_PROXY").unwrap_or_default()),
+            None => Ok(address),
+        })
         .map_err(|error| CommandError::BadInput(format!("{option}: {error}")))
 }
 

@@ -19,7 +19,7 @@ pub(crate) async fn copy(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
     Pass::Copy.run(mirror).await
 }
 
-/// Deletes the target's items that the source lacks. If the source gets such an item later, its record restores it.
+/// Deletes the target's items that the source lacks.
 pub(crate) async fn sweep(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
     Pass::Sweep.run(mirror).await
 }
@@ -48,11 +48,14 @@ impl Pass {
             Self::Sweep => &context.target,
         };
         while cursor != Cursor::End {
+            if let Self::Copy = self {
+                mirror.claims.begin_page(segment.index);
+            }
             let items =
                 table.scan(segment, &mut cursor, context.rate.page_items(segment.count)).await?;
             context.rate.admit(items.len()).await;
             match self {
-                Self::Copy => put(mirror, items).await?,
+                Self::Copy => put(mirror, segment, items).await?,
                 Self::Sweep => delete_extra(mirror, &items).await?,
             }
             self.cursors(&mut mirror.state.borrow_mut())[segment.index] = cursor.clone();
@@ -68,9 +71,12 @@ impl Pass {
     }
 }
 
-async fn put(mirror: &Mirror<'_>, items: Vec<Item>) -> Result<(), MirrorError> {
+async fn put(mirror: &Mirror<'_>, segment: Segment, items: Vec<Item>) -> Result<(), MirrorError> {
     let target = &mirror.context.target;
     let count = items.len() as u64;
+    let key_of = |item: &Item| mirror.definition.key_of(item);
+    let (_claim, overtaken) =
+        mirror.claims.for_page(segment.index, items.iter().map(key_of).collect()).await;
     // On the way back most items are equal already, and a read costs less than a write.
     let mut present = Vec::new();
     let overwrites = mirror.state.borrow().overwrites;
@@ -82,7 +88,10 @@ async fn put(mirror: &Mirror<'_>, items: Vec<Item>) -> Result<(), MirrorError> {
         }
     }
     present.resize(items.len(), false);
-    let needed = items.into_iter().zip(present).filter(|(_, is_present)| !is_present);
+    let needed = items
+        .into_iter()
+        .zip(present)
+        .filter(|(item, is_present)| !is_present && !overtaken.contains(&key_of(item)));
     target.write(&mirror.definition, needed.map(|(item, _)| Write::Put { item }).collect()).await?;
     mirror.state.borrow_mut().counts.scanned += count;
     Ok(())
@@ -93,10 +102,9 @@ async fn delete_extra(mirror: &Mirror<'_>, items: &[Item]) -> Result<(), MirrorE
     for chunk in items.chunks(BATCH_KEYS_MAX) {
         let originals = context.source.counterparts(definition, chunk).await?;
         let extra = chunk.iter().zip(originals).filter(|(_, original)| original.is_none());
-        let deletions: Vec<_> =
-            extra.map(|(item, _)| Write::Delete { key: definition.key_of(item) }).collect();
-        let count = deletions.len() as u64;
-        context.target.write(definition, deletions).await?;
+        let keys = Vec::from_iter(extra.map(|(item, _)| definition.key_of(item)));
+        let count = keys.len() as u64;
+        mirror.refresh(keys).await?;
         mirror.state.borrow_mut().counts.removed += count;
     }
     Ok(())

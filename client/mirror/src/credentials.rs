@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use quoit_signature::{Credentials, Signer};
+use tokio::time::Instant;
 
 use crate::error::MirrorError;
 use crate::profile::{self, Settings};
+use crate::renewal;
 use crate::service::Side;
 
 /// The access key of a side that has none. Quoit takes this id for a caller without a token.
@@ -24,45 +26,34 @@ pub(crate) struct Access<'a> {
     pub(crate) host: &'a str,
     pub(crate) profile: Option<&'a str>,
     pub(crate) region: Option<&'a str>,
+    pub(crate) variables: Variables<'a>,
 }
 
 impl Access<'_> {
-    pub(crate) fn signer(&self, variables: Variables<'_>) -> Result<Signer, MirrorError> {
+    /// Fetches the present credentials. Also returns the time for their renewal, if they expire.
+    pub(crate) async fn signer(&self) -> Result<(Signer, Option<Instant>), MirrorError> {
         let settings = match self.profile {
-            Some(name) => read_profile(name, variables)?,
+            Some(name) => read_profile(name, self.variables)?,
             None => Settings::new(),
         };
-        let credentials = match self.profile {
-            Some(name) => self.of_profile(name, &settings)?,
-            None => self.of_variables(variables)?,
+        let (credentials, renew_at) = match self.profile {
+            Some(name) => of_profile(name, &settings).await?,
+            None => (self.of_variables()?, None),
         };
         let region = self.region.or(aws_region(self.host));
         let region = region.or(settings.get("region").map(String::as_str));
-        Signer::new(credentials, region.unwrap_or(REGION_DEFAULT), "dynamodb").map_err(|_| {
+        let signer = Signer::new(credentials, region.unwrap_or(REGION_DEFAULT), "dynamodb").map_err(|_| {
             MirrorError::Refused(format!(
                 "the access key, the session token or the region of {} has a control character: remove it",
                 self.side
             ))
-        })
+        })?;
+        Ok((signer, renew_at))
     }
 
-    fn of_profile(&self, name: &str, settings: &Settings) -> Result<Credentials, MirrorError> {
-        let setting = |key: &str| settings.get(key).cloned();
-        // Beside a role, an access key is only the means to assume that role.
-        let id = setting("aws_access_key_id").filter(|_| !settings.contains_key("role_arn"));
-        let Some((id, secret)) = id.zip(setting("aws_secret_access_key")) else {
-            return Err(MirrorError::Refused(format!(
-                "the profile {name} is missing, or has no access key of its own; for a role or single sign-on, put the keys from \
-                 `aws configure export-credentials` into the variables {}_AWS_*",
-                self.side.variable_prefix()
-            )));
-        };
-        Ok(Credentials { id, secret, session_token: setting("aws_session_token") })
-    }
-
-    fn of_variables(&self, variables: Variables<'_>) -> Result<Credentials, MirrorError> {
+    fn of_variables(&self) -> Result<Credentials, MirrorError> {
         let prefix = self.side.variable_prefix();
-        let variable = |name: &str| variables(&format!("{prefix}_AWS_{name}"));
+        let variable = |name: &str| (self.variables)(&format!("{prefix}_AWS_{name}"));
         match (variable("ACCESS_KEY_ID"), variable("SECRET_ACCESS_KEY")) {
             (Some(id), Some(secret)) => {
                 Ok(Credentials { id, secret, session_token: variable("SESSION_TOKEN") })
@@ -77,6 +68,27 @@ impl Access<'_> {
             ))),
         }
     }
+}
+
+async fn of_profile(
+    name: &str,
+    settings: &Settings,
+) -> Result<(Credentials, Option<Instant>), MirrorError> {
+    // Beside a role, credentials are only the means to assume that role.
+    let setting =
+        |key: &str| settings.get(key).filter(|_| !settings.contains_key("role_arn")).cloned();
+    if let Some((id, secret)) = setting("aws_access_key_id").zip(setting("aws_secret_access_key")) {
+        return Ok((Credentials { id, secret, session_token: setting("aws_session_token") }, None));
+    }
+    let Some(command) = setting("credential_process") else {
+        return Err(MirrorError::Refused(format!(
+            "the profile {name} is missing, or has no access key of its own; for a role or single sign-on, name another \
+             profile with `credential_process = aws configure export-credentials --profile {name}`"
+        )));
+    };
+    renewal::run(&command).await.map_err(|why| {
+        MirrorError::Refused(format!("the credential_process of the profile {name} {why}"))
+    })
 }
 
 /// The region in the name of one of AWS's hosts, such as `dynamodb.eu-west-1.amazonaws.com`.

@@ -8,9 +8,9 @@ use crate::answers::{
     BatchRead, BatchWritten, Checked, Positioned, Records, Scanned, StreamDescribed,
 };
 use crate::definition::{Described, ExpiryDescribed};
-use crate::profile;
 use crate::shards::{Position, Shards};
 use crate::state::{State, seal};
+use crate::{profile, renewal};
 
 /// Reads a body as the answer of each operation. An accepted item is written so that it reads back as the same item.
 pub fn answers(body: &[u8]) {
@@ -22,13 +22,14 @@ pub fn answers(body: &[u8]) {
         items.extend(read.responses.into_values().flatten());
     }
     if let Ok(page) = from_slice::<Records>(body) {
-        items.extend(page.records.into_iter().filter_map(|record| record.dynamodb.new_image));
+        items.extend(page.records.into_iter().map(|record| record.dynamodb.keys));
     }
     for item in items {
         assert_eq!(from_slice::<Checked>(item.0.to_json().as_bytes()), Ok(item));
     }
     if let Ok(described) = from_slice::<Described>(body) {
-        assert_eq!(described.table.creation("name")["TableName"], "name");
+        assert_eq!(described.table.creation("name", 1)["TableName"], "name");
+        described.table.settings();
     }
     if let Ok(described) = from_slice::<StreamDescribed>(body) {
         let listed = described.stream_description.shards;
@@ -44,8 +45,12 @@ pub fn answers(body: &[u8]) {
     let _ = from_slice::<Positioned>(body);
 }
 
-/// Reads a file of profiles. Its settings read back as they are, and never reach a profile that follows them.
+/// Reads a file of profiles. Its settings read back as they are, and never reach a profile that follows them. Also reads the bytes as
+/// the output of a `credential_process`.
 pub fn profiles(bytes: &[u8]) {
+    if let Some((_, Some(end))) = renewal::parse(bytes) {
+        assert!(std::time::Instant::now().checked_add(end).is_some());
+    }
     let text = String::from_utf8_lossy(bytes);
     let settings = profile::section(&format!("[default]\n{text}"), "default");
     let lines: String = settings.iter().map(|(key, value)| format!("{key}={value}\n")).collect();

@@ -1,8 +1,14 @@
 //! The definition of a table, as DescribeTable returns it and as CreateTable needs it.
 
+use std::collections::BTreeMap;
+
 use quoit_items::Item;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+/// The warm throughput of a new table in AWS. Quoit gives a stream one shard for each multiple of these write units.
+const WARM_DEFAULT: WarmThroughput =
+    WarmThroughput { read_units_per_second: 12_000, write_units_per_second: 4_000 };
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -27,8 +33,21 @@ pub(crate) struct Definition {
     global_secondary_indexes: Option<Vec<Index>>,
     billing_mode_summary: Option<Billing>,
     provisioned_throughput: Option<Throughput>,
+    warm_throughput: Option<WarmThroughput>,
     stream_specification: Option<StreamSpecification>,
     latest_stream_arn: Option<String>,
+    deletion_protection_enabled: Option<bool>,
+    on_demand_throughput: Option<Value>,
+    table_class_summary: Option<Value>,
+    #[serde(rename = "SSEDescription")]
+    encryption: Option<Value>,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct WarmThroughput {
+    read_units_per_second: u64,
+    write_units_per_second: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -121,8 +140,27 @@ impl Definition {
         self.indexes().map(|index| index.index_name.as_str())
     }
 
-    /// The input of CreateTable for a table like this one. It has the stream too, which the way back needs.
-    pub(crate) fn creation(&self, name: &str) -> Value {
+    /// What UpdateTable can change, apart from the stream: the values as JSON, by names for people.
+    pub(crate) fn settings(&self) -> BTreeMap<String, String> {
+        let member = |of: &Option<Value>, name: &str| json!(of.as_ref().map(|it| &it[name]));
+        let settings = [
+            ("its provisioned throughput", json!(self.throughput())),
+            ("its warm throughput", json!(self.warm_throughput)),
+            ("its maximum throughput", json!(self.on_demand_throughput)),
+            ("its deletion protection", json!(self.deletion_protection_enabled)),
+            ("its class", member(&self.table_class_summary, "TableClass")),
+            ("its key for encryption", member(&self.encryption, "KMSMasterKeyArn")),
+        ];
+        let index =
+            |it: &Index| (format!("its index {}", it.index_name), it.creation(self.throughput()));
+        let all = settings.map(|(name, value)| (name.to_owned(), value)).into_iter();
+        let present = all.chain(self.indexes().map(index)).filter(|(_, value)| !value.is_null());
+        present.map(|(name, value)| (name, value.to_string())).collect()
+    }
+
+    /// The input of CreateTable for a table like this one. It has the stream too, which the way back needs. In Quoit, that stream gets
+    /// at least `shard_count` shards.
+    pub(crate) fn creation(&self, name: &str, shard_count: usize) -> Value {
         // The attributes of an index that is being deleted would be refused.
         let keys = || self.indexes().flat_map(|index| &index.key_schema).chain(&self.key_schema);
         let is_used = |it: &&Attribute| keys().any(|key| key.attribute_name == it.attribute_name);
@@ -136,6 +174,17 @@ impl Definition {
         });
         if let Some(throughput) = throughput {
             input["ProvisionedThroughput"] = json!(throughput);
+        }
+        let own = self.warm_throughput.unwrap_or_default();
+        let for_shards = WARM_DEFAULT.write_units_per_second * shard_count as u64;
+        let warm = WarmThroughput {
+            read_units_per_second: own
+                .read_units_per_second
+                .max(WARM_DEFAULT.read_units_per_second),
+            write_units_per_second: own.write_units_per_second.max(for_shards),
+        };
+        if warm.write_units_per_second > WARM_DEFAULT.write_units_per_second {
+            input["WarmThroughput"] = json!(warm);
         }
         if let Some(stream) = self.enabled_stream() {
             input["StreamSpecification"] = json!(stream);
@@ -190,6 +239,12 @@ impl Throughput {
 }
 
 impl ExpiryDescribed {
+    /// Whether the time to live is being turned off.
+    pub(crate) fn is_ending(&self) -> bool {
+        let status = self.time_to_live_description.as_ref().map(|it| &it.time_to_live_status);
+        status.is_some_and(|status| status.as_deref() == Some("DISABLING"))
+    }
+
     /// The attribute by which items expire.
     pub(crate) fn attribute(self) -> Option<String> {
         let expiry = self.time_to_live_description?;

@@ -14,6 +14,9 @@ pub(crate) enum MirrorError {
     /// The stream may lack changes that the target needs. Only a new copy helps.
     #[error("{0}")]
     Gap(String),
+    /// The tables differ, and the mirror may not repair that.
+    #[error("{0}")]
+    Differs(String),
     /// An endpoint or the disk has failed. The same command continues.
     #[error("{0}")]
     Failed(String),
@@ -26,6 +29,14 @@ pub(crate) enum MirrorError {
 }
 
 impl MirrorError {
+    /// Adds what the user must do about the refusal of a call.
+    pub(crate) fn advised(self, advice: &str) -> Self {
+        match self {
+            Self::Call { .. } => Self::Refused(format!("{self}; {advice}")),
+            other => other,
+        }
+    }
+
     /// Whether an endpoint has answered with this error, such as `ResourceNotFound`.
     pub(crate) fn is(&self, name: &str) -> bool {
         matches!(self, Self::Call { refusal, .. } if refusal.name() == name)
@@ -50,6 +61,7 @@ impl From<MirrorError> for CommandError {
                 Self::BadInput(text)
             }
             MirrorError::Call { .. } | MirrorError::Failed(_) => Self::NotDone(text),
+            MirrorError::Differs(_) => Self::ConditionFalse(text),
             MirrorError::Output(error) => error,
         }
     }

@@ -1,6 +1,7 @@
 //! Follows the stream: finds new shards, and starts a reader for each shard whose parent is finished.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -21,8 +22,7 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(10);
 /// For how long the lineage may be broken until that counts as a gap. Lists of shards are only eventually consistent.
 const BROKEN_LINEAGE_MAX: Duration = Duration::from_secs(60);
 
-/// Returns only with `--until-caught-up`, or with an error.
-pub(crate) async fn follow(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
+pub(crate) async fn follow(mirror: &Mirror<'_>) -> Result<Infallible, MirrorError> {
     match supervise(mirror).await {
         Err(MirrorError::Call { operation, refusal, .. })
             if refusal.name() == "TrimmedDataAccess" =>
@@ -42,27 +42,17 @@ pub(crate) async fn follow(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
     }
 }
 
-async fn supervise(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
+async fn supervise(mirror: &Mirror<'_>) -> Result<Infallible, MirrorError> {
     let arn = mirror.state.borrow().stream.clone();
     let stream = Stream { service: &mirror.context.source.service, arn };
     let permits = Semaphore::new(SHARDS_IN_FLIGHT_MAX);
-    let may_end = || {
-        mirror.context.arguments.until_caught_up
-            && mirror.lag.borrow().is_zero(&mirror.state.borrow().shards)
-    };
     let mut readers = FuturesUnordered::new();
     let mut started = BTreeSet::new();
     let mut listing_due = Instant::now();
     let mut broken_since = None;
     loop {
-        // Before the end, one more list must show that no shard has closed or appeared.
-        let is_last_round = may_end();
         let awaits_children = mirror.state.borrow().shards.awaits_children();
-        if is_last_round
-            || awaits_children
-            || broken_since.is_some()
-            || Instant::now() >= listing_due
-        {
+        if awaits_children || broken_since.is_some() || Instant::now() >= listing_due {
             let listed = beside(&mut readers, stream.shards()).await??;
             let updated = mirror.state.borrow_mut().shards.update(&listed, wall_time().as_secs());
             mirror.lag.borrow_mut().is_lineage_whole = updated.is_ok();
@@ -76,9 +66,6 @@ async fn supervise(mirror: &Mirror<'_>) -> Result<(), MirrorError> {
                     }
                 }
             }
-        }
-        if is_last_round && may_end() {
-            return Ok(());
         }
         let readable = BTreeSet::from_iter(mirror.state.borrow().shards.readable());
         for shard in readable.difference(&started) {

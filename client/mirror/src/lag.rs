@@ -1,7 +1,7 @@
 //! How far the target is behind the source.
 //!
 //! The API does not tell a reader that it is at the end of an open shard: a page may be empty long before. So a shard counts as
-//! settled only after a run of empty pages, and the lag is zero only while all shards are settled.
+//! settled only after a run of empty pages, and the lag is zero only while all shards are settled. That is an estimate: see `proof.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,9 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::shards::Shards;
+use crate::stream::SHARDS_IN_FLIGHT_MAX;
 
-/// For how long a shard stays settled without another empty page.
-const SETTLED_FOR: Duration = Duration::from_secs(5);
+/// For how long a shard stays settled without another empty page, in seconds. Many shards are read in turns, and each turn adds a second.
+const SETTLED_FOR_S: usize = 5;
 
 #[derive(Default)]
 pub(crate) struct Lag {
@@ -46,10 +47,12 @@ impl Lag {
     }
 
     pub(crate) fn is_zero(&self, shards: &Shards) -> bool {
+        let turns = self.shards.len() / SHARDS_IN_FLIGHT_MAX;
+        let settled_for = Duration::from_secs((SETTLED_FOR_S + turns) as u64);
         let is_settled = |id: &str| {
             self.shards
                 .get(id)
-                .is_some_and(|seen| seen.is_settled && seen.at.elapsed() < SETTLED_FOR)
+                .is_some_and(|seen| seen.is_settled && seen.at.elapsed() < settled_for)
         };
         self.is_lineage_whole && shards.are_at_leaves() && shards.unfinished().all(is_settled)
     }

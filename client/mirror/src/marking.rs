@@ -1,7 +1,7 @@
-//! Chooses the positions from which the stream is applied after the copy.
+//! Chooses the positions from which the stream is followed.
 //!
-//! The position after any record that was read before the copy is correct. A late one is better: old records would take the
-//! target back in time, and may expire during the copy. `LATEST` cannot be stored, because it names no record and its iterator
+//! The position after any record that was read before the copy is correct. A late one is better: each old record costs a
+//! read of the source, and may expire before it is read. `LATEST` cannot be stored, because it names no record and its iterator
 //! expires.
 
 use futures_util::{StreamExt, TryStreamExt, stream};

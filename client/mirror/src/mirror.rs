@@ -3,22 +3,31 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures_util::{TryStreamExt, stream};
 use quoit_admin::count_of;
 use quoit_cli::CommandError;
+use quoit_items::Item;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
+use crate::claims::Claims;
 use crate::definition::Definition;
 use crate::error::MirrorError;
 use crate::lag::Lag;
 use crate::rate::RateLimit;
 use crate::service::{Service, Side};
 use crate::state::{State, StateFile};
-use crate::table::Table;
+use crate::table::{BATCH_KEYS_MAX, Cursor, Table, Write};
+use crate::verify::Tally;
 use crate::{MirrorArguments, Observer, Phase, Progress, Transport};
-use crate::{copy, follow, preparation, verify};
+use crate::{changes, copy, follow, preparation, proof, verify};
 
 /// How often the progress is stored and reported. The work of this time is repeated after a kill.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of reads of the source that one refresh has in flight.
+const READS_IN_FLIGHT_MAX: usize = 4;
+/// How often a step looks whether another one has come far enough.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What all steps of a mirror and of a comparison use.
 pub(crate) struct Context<'a> {
@@ -27,6 +36,7 @@ pub(crate) struct Context<'a> {
     pub(crate) target: Table<'a>,
     pub(crate) observer: &'a dyn Observer,
     pub(crate) rate: RateLimit,
+    pub(crate) tally: Tally,
 }
 
 /// A mirror that is prepared. No borrow of its cells is held across an `await`.
@@ -36,8 +46,15 @@ pub(crate) struct Mirror<'a> {
     pub(crate) definition: Definition,
     pub(crate) state: RefCell<State>,
     pub(crate) lag: RefCell<Lag>,
+    pub(crate) claims: Claims,
+    /// Held during a check of the source's definition.
+    pub(crate) checking: Mutex<()>,
+    /// Whether readers leave out their pauses, because records are known to lie behind empty pages.
+    pub(crate) is_hurried: Cell<bool>,
     file: RefCell<StateFile>,
     phase: Cell<Phase>,
+    /// See [`Progress::consumers_begin_s`].
+    consumers_begin_s: Cell<Option<u64>>,
 }
 
 /// Does what the arguments say, between two sides. The future may be dropped at any time; a later call continues the work.
@@ -45,7 +62,7 @@ pub(crate) struct Mirror<'a> {
 /// # Errors
 /// | error | cause |
 /// |---|---|
-/// | `ConditionFalse` | `--verify` has found differences |
+/// | `ConditionFalse` | a comparison has found differences |
 /// | `BadInput` | the tables or the state file allow no mirror, or the stream has a gap |
 /// | `NotDone` | an endpoint or the disk has failed, or another mirror has the state file |
 /// | `Forbidden` | an endpoint has refused the credentials |
@@ -64,6 +81,7 @@ pub async fn mirror(
         },
         observer,
         rate: RateLimit::new(arguments.rate),
+        tally: Tally::default(),
     };
     if arguments.verify {
         return match verify::verify(&context).await? {
@@ -76,7 +94,7 @@ pub async fn mirror(
     }
     match keep_copy(&context).await {
         Err(MirrorError::Gap(cause)) => Err(MirrorError::Gap(format!(
-            "{cause}, so the target may lack changes; to copy the table again, remove {} and add --overwrite",
+            "{cause}, so the target may lack changes; to copy the table again, remove {} and add --overwrite --enable-stream",
             arguments.state_path().display()
         ))
         .into()),
@@ -97,8 +115,12 @@ async fn keep_copy(context: &Context<'_>) -> Result<(), MirrorError> {
         definition,
         state: RefCell::new(state),
         lag: RefCell::default(),
+        claims: Claims::default(),
+        checking: Mutex::default(),
+        is_hurried: Cell::new(false),
         file: RefCell::new(file),
         phase: Cell::new(Phase::Preparing),
+        consumers_begin_s: Cell::new(None),
     };
     let worked = with_checkpoints(mirror.work(), || mirror.checkpoint()).await;
     let saved = mirror.checkpoint();
@@ -108,16 +130,66 @@ async fn keep_copy(context: &Context<'_>) -> Result<(), MirrorError> {
 impl Mirror<'_> {
     async fn work(&self) -> Result<(), MirrorError> {
         // Without a state file, a later run would take the first copied items for other data.
-        self.enter(Phase::Copying)?;
-        copy::copy(self).await?;
-        self.enter(Phase::Sweeping)?;
-        copy::sweep(self).await?;
-        self.enter(Phase::Following)?;
-        follow::follow(self).await?;
+        self.enter(Phase::Preparing)?;
+        changes::check(self).await?;
+        tokio::select! {
+            biased;
+            Err(error) = follow::follow(self) => return Err(error),
+            Err(error) = changes::watch(self) => return Err(error),
+            ended = self.catch_up() => ended?,
+        }
+        self.consumers_begin_s.set(proof::start_of_consumers(self).await?);
         self.enter(Phase::CaughtUp)
     }
 
-    fn enter(&self, phase: Phase) -> Result<(), MirrorError> {
+    /// The steps beside which the stream is followed. Returns only with `--until-caught-up`, or with an error.
+    async fn catch_up(&self) -> Result<(), MirrorError> {
+        let must_copy_again = || self.state.borrow().must_copy_again;
+        loop {
+            if must_copy_again() {
+                self.context
+                    .observer
+                    .note("copying again, for the items that the target has let expire");
+                let mut state = self.state.borrow_mut();
+                state.copy.fill(Cursor::Start);
+                (state.must_copy_again, state.overwrites, state.counts.scanned) = (false, true, 0);
+            }
+            self.enter(Phase::Copying)?;
+            copy::copy(self).await?;
+            self.enter(Phase::Sweeping)?;
+            copy::sweep(self).await?;
+            self.enter(Phase::Following)?;
+            if !self.context.arguments.until_caught_up {
+                until(must_copy_again).await;
+            } else {
+                proof::prove(self).await?;
+                changes::check(self).await?;
+                // A write that is abandoned could arrive after the cut-over.
+                self.claims.idle().await;
+                if !must_copy_again() {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Gives the target the source's present items for these keys, which are distinct.
+    pub(crate) async fn refresh(&self, keys: Vec<Item>) -> Result<(), MirrorError> {
+        let Context { source, target, .. } = self.context;
+        let refresh = async |keys: &[Item]| {
+            let _claim = self.claims.for_refresh(keys.to_vec()).await;
+            let items = source.counterparts(&self.definition, keys).await?;
+            let writes = keys.iter().zip(items).map(|(key, item)| match item {
+                Some(item) => Write::Put { item },
+                None => Write::Delete { key: key.clone() },
+            });
+            target.write(&self.definition, writes.collect()).await
+        };
+        let chunks = stream::iter(keys.chunks(BATCH_KEYS_MAX).map(Ok::<_, MirrorError>));
+        chunks.try_for_each_concurrent(READS_IN_FLIGHT_MAX, refresh).await
+    }
+
+    pub(crate) fn enter(&self, phase: Phase) -> Result<(), MirrorError> {
         self.file.borrow_mut().save(&self.state.borrow())?;
         self.phase.set(phase);
         Ok(())
@@ -126,9 +198,16 @@ impl Mirror<'_> {
     fn checkpoint(&self) -> Result<(), MirrorError> {
         let state = self.state.borrow();
         self.file.borrow_mut().save(&state)?;
+        let (phase, tally) = (self.phase.get(), &self.context.tally);
         self.context.report(Progress {
-            phase: self.phase.get(),
-            scanned: state.counts.scanned,
+            phase,
+            scanned: if phase == Phase::Verifying {
+                tally.scanned.get()
+            } else {
+                state.counts.scanned
+            },
+            differences: tally.differences.get(),
+            consumers_begin_s: self.consumers_begin_s.get(),
             items_estimate: self.definition.item_count,
             removed: state.counts.removed,
             changes: state.counts.changes,
@@ -159,6 +238,13 @@ pub(crate) async fn with_checkpoints<T>(
             () = sleep(CHECKPOINT_INTERVAL) => checkpoint()?,
             result = &mut work => return result,
         }
+    }
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn until(is_true: impl Fn() -> bool) {
+    while !is_true() {
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -1,12 +1,13 @@
 //! Checks that a mirror may begin or continue, and makes both tables ready. Every refusal comes before the first change.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::definition::Definition;
 use crate::error::MirrorError;
 use crate::marking;
 use crate::mirror::{Context, wall_time};
 use crate::service::Retries;
+use crate::shards::Shards;
 use crate::state::{Binding, Counts, State};
 use crate::stream::Stream;
 use crate::table::{Cursor, Segment, Table};
@@ -26,7 +27,7 @@ pub(crate) async fn prepare(
         let State { source, target, .. } = state;
         return Err(MirrorError::Refused(format!(
             "{} belongs to a mirror from {} at {} to {} at {}, and these are other tables, or one was deleted; to begin a \
-             new mirror, remove the file or name another one with --state",
+             new mirror, remove the file or name another one with --state, and add --overwrite if the target has items",
             path.display(),
             source.table,
             source.url,
@@ -38,7 +39,7 @@ pub(crate) async fn prepare(
         return Err(MirrorError::Gap("the source's stream was turned off".to_owned()));
     }
     context.observer.note(&format!("continuing from {}", path.display()));
-    if context.arguments.overwrite {
+    if context.arguments.overwrite && !context.arguments.until_caught_up {
         context.observer.note("--overwrite begins no new copy while this file exists");
     }
     Ok((source, state))
@@ -59,6 +60,16 @@ pub(crate) fn check_pair(source: &Definition, target: &Definition) -> Result<(),
     Ok(())
 }
 
+/// Refuses a target that deletes items by an attribute by which the source does not.
+pub(crate) fn check_expiry(source: Option<&str>, target: Option<&str>) -> Result<(), MirrorError> {
+    match target.filter(|_| target != source) {
+        Some(attribute) => Err(MirrorError::Refused(format!(
+            "the target's items expire by the attribute {attribute}, but the source's do not: turn the target's time to live off"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Each step may have been done by an earlier run, which was killed before it wrote a state file.
 async fn begin(
     context: &Context<'_>,
@@ -74,20 +85,19 @@ async fn begin(
     let arn = source.stream().expect("the source has a stream now").to_owned();
     // This call shows a wrong --from-streams before the target is created.
     let stream = Stream { service: &context.source.service, arn };
-    stream.shards().await?;
+    let open_shards = Shards::before_copy(&stream.shards().await?).unfinished().count();
     if target.is_none() {
-        create_target(context, &source).await?;
+        let mut creation = source.creation(context.target.name, open_shards);
+        // AWS chooses the number of shards by itself, and charges for warm throughput.
+        if let Some(members) = creation.as_object_mut().filter(|_| arguments.is_target_in_aws()) {
+            members.remove("WarmThroughput");
+        }
+        create_target(context, &creation).await?;
     }
     // Another program may have created the table in the meantime.
     let target = check_target(context, &source, expiry.as_deref()).await?;
-    if let Some(attribute) = expiry.filter(|_| !target.has_expiry) {
-        let setting = json!({ "Enabled": true, "AttributeName": attribute });
-        let input = json!({ "TableName": context.target.name, "TimeToLiveSpecification": setting });
-        let changed = context.target.change("DynamoDB_20120810.UpdateTimeToLive", &input).await;
-        // An attempt is refused if an earlier one has taken effect.
-        if changed.is_err() && context.target.expiry_attribute().await? != Some(attribute) {
-            changed?;
-        }
+    if let Some(attribute) = expiry.as_deref().filter(|_| !target.has_expiry) {
+        context.target.set_expiry(attribute, true).await?;
     }
     for name in source.index_names() {
         if !target.definition.index_names().any(|present| present == name) {
@@ -114,6 +124,9 @@ async fn begin(
         copy: segments,
         shards,
         counts: Counts::default(),
+        settings: Some(source.settings()),
+        expiry,
+        must_copy_again: false,
     };
     context.observer.note(&format!("the progress is kept in {}", arguments.state_path().display()));
     Ok((source, state))
@@ -136,11 +149,7 @@ async fn check_target(
     let definition = wait_until(table, "its table is not active", is_ready).await?;
     check_pair(source, &definition)?;
     let expiry = table.expiry_attribute().await?;
-    if let Some(attribute) = expiry.as_deref().filter(|it| Some(*it) != source_expiry) {
-        return Err(MirrorError::Refused(format!(
-            "the target's items expire by the attribute {attribute}, but the source's do not: turn the target's time to live off"
-        )));
-    }
+    check_expiry(source_expiry, expiry.as_deref())?;
     let mut cursor = Cursor::Start;
     let mut has_items = false;
     while cursor != Cursor::End && !has_items {
@@ -179,9 +188,9 @@ async fn with_stream(context: &Context<'_>, source: Definition) -> Result<Defini
     wait_until(table, "its table has no stream yet", |it| it.stream().is_some()).await
 }
 
-async fn create_target(context: &Context<'_>, source: &Definition) -> Result<(), MirrorError> {
+async fn create_target(context: &Context<'_>, input: &Value) -> Result<(), MirrorError> {
     let table = &context.target;
-    match table.change("DynamoDB_20120810.CreateTable", &source.creation(table.name)).await {
+    match table.change("DynamoDB_20120810.CreateTable", input).await {
         Ok(()) => context.observer.note(&format!("created the table {} at the target", table.name)),
         Err(error) if error.is("ResourceInUse") => {}
         Err(error) => return Err(error),

@@ -32,13 +32,17 @@ pub struct Progress {
     pub removed: u64,
     /// Number of records of the stream that were applied.
     pub changes: u64,
-    /// Number of keys that `--verify` has found.
+    /// Number of keys that the latest comparison has found.
     pub differences: u64,
     /// How far the target is behind, in seconds. It is 0 only if no shard has had a record for `--settle`, and `None` while
     /// it is unknown.
     pub lag_s: Option<u64>,
     /// The side whose calls were recently repeated, and the reason.
     pub waiting_for: Option<String>,
+    /// Once the mirror has caught up: the time from which the records of the target's stream are those of other writers, in seconds
+    /// since 1970. `None` if the target has no stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consumers_begin_s: Option<u64>,
 }
 
 /// The steps of a mirror in their order, and then those of a comparison.
@@ -56,7 +60,7 @@ pub enum Phase {
     Following,
     /// `--until-caught-up` has reached its end.
     CaughtUp,
-    /// The tables are compared.
+    /// The tables are compared, also before [`Phase::CaughtUp`].
     Verifying,
     /// The comparison is complete.
     Verified,

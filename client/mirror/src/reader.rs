@@ -1,4 +1,4 @@
-//! Applies the records of one shard to the target, page by page. The position advances only after the target has confirmed a page.
+//! Refreshes the keys that the records of one shard name, page by page. The position advances only after the target has confirmed a page.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -6,13 +6,12 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
-use crate::answers::{Checked, Record, Records};
+use crate::answers::{Record, Records};
 use crate::error::MirrorError;
 use crate::mirror::{Mirror, wall_time};
 use crate::service::Retries;
 use crate::shards::Position;
 use crate::stream::{Place, Stream};
-use crate::table::{BATCH_KEYS_MAX, Write};
 
 /// Minimum time between two reads of a shard that has no backlog. AWS's own readers use this rate.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -41,8 +40,8 @@ impl<'a> Reader<'a> {
     pub(crate) async fn run(mut self, permits: &Semaphore) -> Result<(), MirrorError> {
         let settle = Duration::from_secs(self.mirror.context.arguments.settle);
         loop {
-            let permit = permits.acquire().await.expect("the semaphore is never closed");
             let began = Instant::now();
+            let permit = permits.acquire().await.expect("the semaphore is never closed");
             let Records { records, next_shard_iterator } = self.read().await?;
             let count = records.len();
             if count > 0 {
@@ -58,7 +57,7 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
             self.iterator = next_shard_iterator;
-            if count < BACKLOG_RECORDS_MIN {
+            if count < BACKLOG_RECORDS_MIN && !self.mirror.is_hurried.get() {
                 sleep_until(began + POLL_INTERVAL).await;
             }
             if count == 0 {
@@ -105,41 +104,15 @@ impl<'a> Reader<'a> {
 
     /// Applies a page that is not empty.
     async fn apply(&self, records: Vec<Record>) -> Result<(), MirrorError> {
-        let Mirror { context, definition, state, lag, .. } = self.mirror;
+        let Mirror { state, lag, .. } = self.mirror;
         let count = records.len() as u64;
         let last = &records[records.len() - 1].dynamodb;
         let position = Position::After(last.sequence_number.clone());
         let last_time_s = last.approximate_creation_date_time;
         lag.borrow_mut()
             .on_record(&self.shard, age(records[0].dynamodb.approximate_creation_date_time));
-
-        // Only the last record of a key counts. A batch must not have a key twice, and the batches have no order.
-        let mut seen = HashSet::new();
-        let mut writes = Vec::new();
-        let mut without_image = Vec::new();
-        for Record { event_name, dynamodb } in records.into_iter().rev() {
-            let Checked(key) = dynamodb.keys;
-            if !seen.insert(key.clone()) {
-                continue;
-            }
-            match dynamodb.new_image {
-                _ if event_name == "REMOVE" => writes.push(Write::Delete { key }),
-                Some(Checked(item)) => writes.push(Write::Put { item }),
-                None => without_image.push(key),
-            }
-        }
-        context.target.write(definition, writes).await?;
-
-        // The source's present item is at least as new as the record. If it is newer, another record follows.
-        for keys in without_image.chunks(BATCH_KEYS_MAX) {
-            let items = context.source.counterparts(definition, keys).await?;
-            let writes = keys.iter().zip(items).map(|(key, item)| match item {
-                Some(item) => Write::Put { item },
-                None => Write::Delete { key: key.clone() },
-            });
-            context.target.write(definition, writes.collect()).await?;
-        }
-
+        let (keys, mut seen) = (records.into_iter().map(|it| it.dynamodb.keys.0), HashSet::new());
+        self.mirror.refresh(keys.filter(|key| seen.insert(key.clone())).collect()).await?;
         lag.borrow_mut().on_record(&self.shard, age(last_time_s));
         let mut state = state.borrow_mut();
         state.shards.advance(&self.shard, position);

@@ -1,5 +1,6 @@
 //! The state file: which tables a mirror connects, and how far it has come.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
@@ -33,6 +34,15 @@ pub(crate) struct State {
     pub(crate) sweep: Vec<Cursor>,
     pub(crate) shards: Shards,
     pub(crate) counts: Counts,
+    /// The source's [settings](crate::definition::Definition::settings) when they were last compared. `None` in a file of 0.4.0.
+    #[serde(default)]
+    pub(crate) settings: Option<BTreeMap<String, String>>,
+    /// The source's expiry attribute when the target last followed it.
+    #[serde(default)]
+    pub(crate) expiry: Option<String>,
+    /// Whether the target may have deleted items by an attribute that the source has ended.
+    #[serde(default)]
+    pub(crate) must_copy_again: bool,
 }
 
 /// A table at an endpoint. Only its identity is compared, so another node of the same cluster may be named.
@@ -116,7 +126,8 @@ impl StateFile {
         let state = match File::open(path) {
             Ok(file) => {
                 file.take(FILE_BYTES_MAX).read_to_end(&mut stored).map_err(unusable)?;
-                Some(State::decode(&stored).map_err(refused)?)
+                let advice = "name another file, and add --overwrite to copy the table again";
+                Some(State::decode(&stored).map_err(|why| refused(&format!("{why}: {advice}")))?)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(unusable(error)),

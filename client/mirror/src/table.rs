@@ -80,9 +80,35 @@ impl Table<'_> {
 
     /// The attribute by which items expire.
     pub(crate) async fn expiry_attribute(&self) -> Result<Option<String>, MirrorError> {
+        self.expiry().await.map(ExpiryDescribed::attribute)
+    }
+
+    /// Turns the time to live on or off.
+    pub(crate) async fn set_expiry(&self, attribute: &str, is_on: bool) -> Result<(), MirrorError> {
+        let setting = json!({ "Enabled": is_on, "AttributeName": attribute });
+        let input = json!({ "TableName": self.name, "TimeToLiveSpecification": setting });
+        let changed = self.change("DynamoDB_20120810.UpdateTimeToLive", &input).await;
+        // An attempt is refused if an earlier one has taken effect.
+        if changed.is_err()
+            && self.expiry_attribute().await?.as_deref() != is_on.then_some(attribute)
+        {
+            changed?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the end of an earlier time to live is complete. Until then, a server may delete items by it.
+    pub(crate) async fn await_end_of_expiry(&self) -> Result<(), MirrorError> {
+        let mut retries = Retries::new();
+        while self.expiry().await?.is_ending() {
+            self.service.pause(&mut retries, "its time to live is being turned off").await?;
+        }
+        Ok(())
+    }
+
+    async fn expiry(&self) -> Result<ExpiryDescribed, MirrorError> {
         let input = json!({ "TableName": self.name });
-        let described = self.service.call("DynamoDB_20120810.DescribeTimeToLive", &input).await;
-        described.map(ExpiryDescribed::attribute)
+        self.service.call("DynamoDB_20120810.DescribeTimeToLive", &input).await
     }
 
     /// Makes a call whose output is not needed.

@@ -33,6 +33,11 @@ impl Observer for Terminal {
             // A mirror goes on if nobody reads its progress.
             say(&safe_json(json!(progress).to_string()));
         } else if matches!(progress.phase, Phase::CaughtUp | Phase::Verified) {
+            if let Some(time_s) = progress.consumers_begin_s {
+                self.note(&format!(
+                    "consumers of the target's stream begin at the time {time_s}: records with an earlier ApproximateCreationDateTime are the mirror's"
+                ));
+            }
             self.note(&progress_text(progress));
         } else {
             let mut line = self.line.borrow_mut();

@@ -25,11 +25,9 @@ impl NewTable {
             .indexes()
             .iter()
             .map(|index| TrackingChange::CreateIndex(index.definition.clone()));
-        table.tracked(indexes.chain([TrackingChange::Restore {
-            source: source.id,
-            at,
-            call: (0, 0),
-        }]))
+        // The restore comes first, so that the indexes get the lanes of the source.
+        let restore = TrackingChange::Restore { source: source.id, at, call: (0, 0) };
+        table.tracked([restore].into_iter().chain(indexes))
     }
 }
 

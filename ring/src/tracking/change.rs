@@ -391,8 +391,12 @@ impl Draft<'_> {
         }
     }
 
-    /// The table's feeds and indexes. If it has never had any, it gets its log and its lanes.
+    /// The table's feeds and indexes. If it has never had any, it gets its log and its lanes: by default those of the table
+    /// from which it is restored.
     fn tracking(&mut self, lanes: Option<LaneCount>) -> &mut Tracking {
+        let source =
+            self.table().restore.as_ref().and_then(|it| self.record.table_by_id(it.source));
+        let lanes = lanes.or(source.and_then(|source| Some(source.tracking.as_ref()?.lanes)));
         let tracking = self.record.tables[self.at].tracking.take().unwrap_or_else(|| {
             let (lanes, log) =
                 (lanes.unwrap_or(LaneCount::DEFAULT), draw_id(&mut self.record.table_id_next));

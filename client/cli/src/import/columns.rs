@@ -1,14 +1,17 @@
 //! Finds a record's keys: columns of CSV, or fields of a JSON object.
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::str::FromStr;
 
 use super::json::json_keys;
 use super::malformed::Malformed;
+use super::syntax::{NULL, Syntax};
 
 /// The byte order mark, which some programs put before a text in UTF-8.
 pub(crate) const MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Maximum length of the names that a message lists.
+const KNOWN_CHARACTERS_MAX: usize = 400;
 
 /// A partition key and a sort key. The sort key is empty if there is none.
 pub(crate) type KeyPair = (Vec<u8>, Vec<u8>);
@@ -43,9 +46,9 @@ impl Column {
 
     /// Returns the index of the column with this name, from 0. Spaces around a name and its case are ignored,
     /// unless two columns differ only in them.
-    pub(crate) fn index_by_name(&self, names: &[Cow<'_, [u8]>]) -> Option<usize> {
+    pub(crate) fn index_by_name(&self, names: &[Vec<u8>]) -> Option<usize> {
         let wanted = self.0.as_bytes();
-        names.iter().position(|name| **name == *wanted).or_else(|| {
+        names.iter().position(|name| name == wanted).or_else(|| {
             let wanted = wanted.trim_ascii();
             let is_like = |at: &usize| names[*at].trim_ascii().eq_ignore_ascii_case(wanted);
             let mut like_it = (0..names.len()).filter(is_like);
@@ -55,7 +58,7 @@ impl Column {
 
     /// Returns the index of the column, from 0: by its name in the header, if there is one, otherwise by its
     /// number.
-    pub(crate) fn index(&self, header: Option<&[Cow<'_, [u8]>]>) -> Result<usize, ColumnError> {
+    pub(crate) fn index(&self, header: Option<&[Vec<u8>]>) -> Result<usize, ColumnError> {
         let names = header.unwrap_or_default();
         if let Some(at) = self.index_by_name(names) {
             let count = names.iter().filter(|name| **name == names[at]).count();
@@ -76,7 +79,12 @@ impl Column {
                 let known = names.iter().map(|name| String::from_utf8_lossy(name));
                 Err(ColumnError::UnknownName {
                     name: self.0.clone(),
-                    known: known.collect::<Vec<_>>().join(", "),
+                    known: known
+                        .collect::<Vec<_>>()
+                        .join(", ")
+                        .chars()
+                        .take(KNOWN_CHARACTERS_MAX)
+                        .collect(),
                 })
             }
         }
@@ -90,7 +98,9 @@ pub enum ColumnError {
     #[error("columns are counted from 1; there is no column 0")]
     Zero,
     /// A name needs a header line.
-    #[error("{0:?} is no column number; a name needs a header line in the file and --header")]
+    #[error(
+        "{0:?} is no column number; a name needs a header line in the file and --header, or --columns"
+    )]
     NameWithoutHeader(String),
     /// The header has no such name.
     #[error("the header has no column {name:?}; it has {known}")]
@@ -115,124 +125,13 @@ pub enum ColumnError {
     },
 }
 
-/// The state of the CSV parser before the next byte. It follows RFC 4180 and, where that says nothing, the
-/// `csv` crate: a quote in the middle of a field is an ordinary byte. Spaces may surround a quoted field.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QuoteState {
-    FieldStart,
-    Plain,
-    Quoted,
-    /// After a quote inside quotes. This quote ends the field, unless another quote follows: a doubled quote
-    /// stands for one.
-    QuoteInQuoted,
-    /// After the closing quote and a space.
-    Closed,
-}
-
-impl QuoteState {
-    /// Returns the state after `byte`.
-    pub(crate) fn after(self, byte: u8, delimiter: u8) -> Self {
-        match (self, byte) {
-            (Self::Quoted, b'"') => Self::QuoteInQuoted,
-            (Self::Quoted, _) | (Self::FieldStart | Self::QuoteInQuoted, b'"') => Self::Quoted,
-            (_, byte) if byte == delimiter => Self::FieldStart,
-            (Self::FieldStart, b' ') => Self::FieldStart,
-            (Self::QuoteInQuoted | Self::Closed, b' ' | b'\r') => Self::Closed,
-            _ => Self::Plain,
-        }
-    }
-
-    /// Whether a quoted field has just been closed.
-    pub(crate) fn is_after_quote(self) -> bool {
-        matches!(self, Self::QuoteInQuoted | Self::Closed)
-    }
-}
-
-/// Returns the fields of a CSV record, without quotes. A record has at least one field.
-pub(crate) fn fields(
-    record: &[u8],
-    delimiter: u8,
-    quoting: bool,
-) -> impl Iterator<Item = Cow<'_, [u8]>> {
-    let mut rest = Some(record);
-    std::iter::from_fn(move || {
-        let bytes = rest?;
-        let mut state = QuoteState::FieldStart;
-        let end = bytes.iter().position(|&byte| {
-            if quoting {
-                let before = state;
-                state = state.after(byte, delimiter);
-                byte == delimiter && before != QuoteState::Quoted
-            } else {
-                byte == delimiter
-            }
-        });
-        rest = end.map(|at| &bytes[at + 1..]);
-        let field = &bytes[..end.unwrap_or(bytes.len())];
-        let spaces = field.iter().take_while(|&&byte| byte == b' ').count();
-        let is_quoted = quoting && field.get(spaces) == Some(&b'"');
-        Some(if is_quoted {
-            Cow::Owned(unquote(&field[spaces..], delimiter))
-        } else {
-            Cow::Borrowed(field)
-        })
-    })
-}
-
-/// Returns the number of fields of a CSV record.
-pub(crate) fn count_fields(record: &[u8], delimiter: u8, quoting: bool) -> usize {
-    if quoting && record.contains(&b'"') {
-        fields(record, delimiter, quoting).count()
-    } else {
-        memchr::memchr_iter(delimiter, record).count() + 1
-    }
-}
-
-/// Returns the number of columns of each line, if a record consists of several lines that end in carriage returns
-/// alone and have the same number of columns. Carriage returns inside quotes end no line.
-pub(crate) fn columns_of_lines(record: &[u8], delimiter: u8, quoting: bool) -> Option<usize> {
-    if !record.contains(&b'\r') {
-        return None;
-    }
-    let mut state = QuoteState::FieldStart;
-    let lines = record.split(|&byte| {
-        let is_end = byte == b'\r' && !(quoting && state == QuoteState::Quoted);
-        state = if is_end { QuoteState::FieldStart } else { state.after(byte, delimiter) };
-        is_end
-    });
-    let mut columns = lines.map(|line| count_fields(line, delimiter, quoting));
-    let (first, second) = (columns.next()?, columns.next()?);
-    (first == second && columns.all(|count| count == first)).then_some(first)
-}
-
-/// Returns the content of a field that begins with a quote.
-fn unquote(field: &[u8], delimiter: u8) -> Vec<u8> {
-    let mut state = QuoteState::FieldStart;
-    let mut bytes = Vec::with_capacity(field.len());
-    for &byte in field {
-        let before = state;
-        state = state.after(byte, delimiter);
-        let is_mark = byte == b'"'
-            && matches!(
-                (before, state),
-                (QuoteState::FieldStart, _) | (QuoteState::Quoted, QuoteState::QuoteInQuoted)
-            );
-        if !is_mark {
-            bytes.push(byte);
-        }
-    }
-    bytes
-}
-
 /// Finds the keys in records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyFinder {
     /// Columns of CSV, counted from 0.
     Csv {
-        /// The byte between two columns.
-        delimiter: u8,
-        /// Whether quotes have a meaning.
-        quoting: bool,
+        /// How the records are written.
+        syntax: Syntax,
         /// The partition key's column.
         key: usize,
         /// The sort key's column.
@@ -248,20 +147,15 @@ pub(crate) enum KeyFinder {
 }
 
 impl KeyFinder {
-    /// Creates a finder of CSV columns. Names are looked up in `header`, the first record of the file.
+    /// Creates a finder of CSV columns, which may have `names`.
     pub(crate) fn csv(
-        delimiter: u8,
-        quoting: bool,
+        syntax: Syntax,
         key: &Column,
         sort: Option<&Column>,
-        header: Option<&[u8]>,
+        names: Option<&[Vec<u8>]>,
     ) -> Result<Self, ColumnError> {
-        let names = header.map(|header| {
-            let header = without_line_end(without_mark(header));
-            fields(header, delimiter, quoting).collect::<Vec<_>>()
-        });
-        let find = |column: &Column| column.index(names.as_deref());
-        Ok(Self::Csv { delimiter, quoting, key: find(key)?, sort: sort.map(find).transpose()? })
+        let find = |column: &Column| column.index(names);
+        Ok(Self::Csv { syntax, key: find(key)?, sort: sort.map(find).transpose()? })
     }
 
     /// Creates a finder of JSON fields.
@@ -277,9 +171,7 @@ impl KeyFinder {
             return Err(Malformed::Empty);
         }
         let (partition, sort) = match self {
-            Self::Csv { delimiter, quoting, key, sort } => {
-                csv_keys(record, *delimiter, *quoting, *key, *sort)?
-            }
+            Self::Csv { syntax, key, sort } => csv_keys(record, *syntax, *key, *sort)?,
             Self::Json { key, sort } => json_keys(record, key, sort.as_deref())?,
         };
         if partition.is_empty() {
@@ -295,27 +187,26 @@ impl KeyFinder {
 
 fn csv_keys(
     record: &[u8],
-    delimiter: u8,
-    quoting: bool,
+    syntax: Syntax,
     key: usize,
     sort: Option<usize>,
 ) -> Result<KeyPair, Malformed> {
     let last = key.max(sort.unwrap_or(0));
     let (mut partition, mut sort_key, mut found) = (Vec::new(), Vec::new(), 0);
-    for (at, field) in fields(record, delimiter, quoting).take(last + 1).enumerate() {
+    for (at, field) in syntax.written_fields(record).take(last + 1).enumerate() {
         found = at + 1;
+        if at == key && field == NULL {
+            return Err(Malformed::NullKey);
+        }
         if at == key {
-            partition = field.to_vec();
+            partition = syntax.content(field)?.into_owned();
         }
         if Some(at) == sort {
-            sort_key = field.into_owned();
+            sort_key = syntax.content(field)?.into_owned();
         }
     }
     if found <= last {
         return Err(Malformed::TooFewColumns { found, wanted: last + 1 });
-    }
-    if partition == b"\\N" {
-        return Err(Malformed::NullKey);
     }
     Ok((partition, sort_key))
 }
@@ -343,7 +234,14 @@ mod tests {
     fn csv(key: &str, sort: Option<&str>, header: Option<&str>) -> Result<KeyFinder, ColumnError> {
         let column = |text: &str| text.parse::<Column>().expect("infallible");
         let sort = sort.map(column);
-        KeyFinder::csv(b';', true, &column(key), sort.as_ref(), header.map(str::as_bytes))
+        let names =
+            |it: &str| Vec::from_iter(Syntax::SEMICOLONS.fields(it.as_bytes()).map(Vec::from));
+        KeyFinder::csv(
+            Syntax::SEMICOLONS,
+            &column(key),
+            sort.as_ref(),
+            header.map(names).as_deref(),
+        )
     }
 
     fn keys(finder: &KeyFinder, record: &str) -> Result<(String, String), Malformed> {
@@ -366,7 +264,7 @@ mod tests {
 
     #[test]
     fn columns_are_found_by_name_in_the_header() {
-        let finder = csv("code", None, Some("\u{feff}name;\"code\"\r")).expect("it is there");
+        let finder = csv("code", None, Some("name;\"code\"")).expect("it is there");
         assert_eq!(keys(&finder, "x;7"), pair("7", ""));
         assert_eq!(
             csv("id", None, Some("name;code")),
@@ -432,13 +330,13 @@ mod tests {
     fn spaces_may_surround_a_quoted_field() {
         let finder = csv("2", Some("3"), None).expect("numbers need no header");
         assert_eq!(keys(&finder, "1; \"a;b\"; c"), pair("a;b", " c"));
-        assert_eq!(keys(&finder, "1;\"a;b\" ;c"), pair("a;b ", "c"));
+        assert_eq!(keys(&finder, "1;\"a;b\" ;c"), pair("a;b", "c"));
     }
 
     proptest! {
         #[test]
-        fn no_record_panics(record: Vec<u8>, quoting: bool) {
-            let finder = KeyFinder::Csv { delimiter: b';', quoting, key: 0, sort: Some(1) };
+        fn no_record_panics(record: Vec<u8>, quoting: bool, has_escapes: bool) {
+            let finder = KeyFinder::Csv { syntax: Syntax { delimiter: b';', quoting, has_escapes }, key: 0, sort: Some(1) };
             let _ = finder.keys(&record, LIMIT);
             let _ = KeyFinder::json(&Column("1".into()), None).keys(&record, LIMIT);
         }

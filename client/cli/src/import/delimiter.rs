@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use super::columns::{Column, count_fields, fields, without_line_end};
+use super::columns::{Column, without_line_end};
 use super::records::RecordCutter;
+use super::syntax::Syntax;
 
 /// Maximum number of records that are examined.
 const RECORDS_MAX: usize = 100;
 /// The delimiters that are considered.
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// Characters that separate columns in a few files, but belong to the keys in more. They are only pointed out.
+/// Characters that separate columns in a few files, but belong to the keys in more. The user must choose.
 const RARE_DELIMITERS: [u8; 4] = *b"^~: ";
 
 /// A delimiter of columns: one ASCII character.
@@ -72,6 +73,8 @@ pub(crate) struct FirstLines<'a> {
     pub(crate) line_end: u8,
     /// Whether quotes have a meaning.
     pub(crate) quoting: bool,
+    /// Whether backslashes begin escapes.
+    pub(crate) has_escapes: bool,
     /// Whether the first line names the columns.
     pub(crate) has_header: bool,
     /// The columns that hold the keys.
@@ -91,7 +94,8 @@ impl FirstLines<'_> {
             if self.has_header && self.header_line(other).is_some() {
                 return Ok(other);
             }
-            if self.splits_keys(&records, usual, other) {
+            let rows = records.get(self.titles(&other_records, other)..).unwrap_or_default();
+            if self.splits_keys(rows, usual, other) {
                 best = best.max(self.width(&other_records, other).map(|width| (width, other)));
             }
         }
@@ -114,6 +118,28 @@ impl FirstLines<'_> {
         Err(AmbiguousDelimiter(usual, other))
     }
 
+    /// The syntax of the file, if it has this delimiter.
+    pub(crate) fn syntax(&self, delimiter: u8) -> Syntax {
+        Syntax { delimiter, quoting: self.quoting, has_escapes: self.has_escapes }
+    }
+
+    /// Whether the first lines are well-formed with backslash escapes, and have an escaped quote with which they are not otherwise.
+    pub(crate) fn prove_escapes(&self, delimiter: u8) -> bool {
+        let escaped = Self { has_escapes: true, columns: Vec::new(), ..*self };
+        let (records, plain) = (escaped.records(delimiter), self.syntax(delimiter));
+        let is_broken = |field: &[u8]| {
+            field.windows(2).any(|pair| pair == b"\\\"") && plain.content(field).is_err()
+        };
+        self.quoting
+            && records.iter().all(|record| escaped.syntax(delimiter).is_well_formed(record))
+            && records.iter().any(|record| plain.written_fields(record).any(is_broken))
+    }
+
+    /// Returns the number of columns of most of the first lines, if it is more than one.
+    pub(crate) fn usual_width(&self, delimiter: u8) -> Option<usize> {
+        self.width(&self.records(delimiter), delimiter)
+    }
+
     /// Returns a character that may separate the columns, if all lines have only one column with `delimiter`.
     pub(crate) fn rare_delimiter(&self, delimiter: u8) -> Option<u8> {
         let records = self.unsplit_records(delimiter)?;
@@ -131,7 +157,7 @@ impl FirstLines<'_> {
     /// Returns the first records, if all of them have only one column with `delimiter`.
     fn unsplit_records(&self, delimiter: u8) -> Option<Vec<Vec<u8>>> {
         let records = self.records(delimiter);
-        let has_columns = |record: &Vec<u8>| count_fields(record, delimiter, self.quoting) > 1;
+        let has_columns = |record: &Vec<u8>| self.syntax(delimiter).count_fields(record) > 1;
         let is_named = self.has_header && self.header_line(delimiter).is_some();
         (!is_named && !records.iter().any(has_columns)).then_some(records)
     }
@@ -159,10 +185,10 @@ impl FirstLines<'_> {
     }
 
     /// Returns the first complete records that are not blank, with their line numbers.
-    fn lines(&self, delimiter: u8) -> Vec<(u64, Vec<u8>)> {
-        let quoted_by = self.quoting.then_some(delimiter);
-        let mut cutter = RecordCutter::new(self.sample, quoted_by, self.sample.len())
-            .with_line_end(self.line_end);
+    pub(crate) fn lines(&self, delimiter: u8) -> Vec<(u64, Vec<u8>)> {
+        let mut cutter =
+            RecordCutter::new(self.sample, Some(self.syntax(delimiter)), self.sample.len())
+                .with_line_end(self.line_end);
         let mut lines = Vec::new();
         while lines.len() < RECORDS_MAX
             && let Ok(Some(cut)) = cutter.next()
@@ -184,17 +210,24 @@ impl FirstLines<'_> {
 
     /// Returns the number of columns, if it is more than one and the same in most lines.
     fn width(&self, records: &[Vec<u8>], delimiter: u8) -> Option<usize> {
+        let records = &records[self.titles(records, delimiter)..];
         let mut lines_by_width = BTreeMap::new();
         for record in records {
-            *lines_by_width.entry(count_fields(record, delimiter, self.quoting)).or_insert(0) += 1;
+            *lines_by_width.entry(self.syntax(delimiter).count_fields(record)).or_insert(0) += 1;
         }
         let (&width, &lines) = lines_by_width.iter().max_by_key(|&(_, &lines)| lines)?;
         (width > 1 && is_most(lines, records.len())).then_some(width)
     }
 
+    /// The number of first records that have one column. Fewer than half of all can be titles.
+    fn titles(&self, records: &[Vec<u8>], delimiter: u8) -> usize {
+        let first = records.iter().take(records.len().saturating_sub(1) / 2);
+        first.take_while(|record| self.syntax(delimiter).count_fields(record) == 1).count()
+    }
+
     /// Whether a record has the names of all wanted columns.
     fn names_columns(&self, record: &[u8], delimiter: u8) -> bool {
-        let names: Vec<_> = fields(record, delimiter, self.quoting).collect();
+        let names: Vec<_> = self.syntax(delimiter).fields(record).map(Vec::from).collect();
         self.columns.iter().all(|column| column.index_by_name(&names).is_some())
     }
 
@@ -203,7 +236,7 @@ impl FirstLines<'_> {
         let mut columns = self.columns.iter().filter_map(|column| column.index(None).ok());
         columns.any(|at| {
             let is_split = |record: &&Vec<u8>| {
-                let field = fields(record, usual, self.quoting).nth(at);
+                let field = self.syntax(usual).fields(record).nth(at);
                 field.is_none_or(|field| field.contains(&other))
             };
             is_most(records.iter().filter(is_split).count(), records.len())
@@ -232,6 +265,7 @@ mod tests {
             is_whole: true,
             line_end: b'\n',
             quoting: true,
+            has_escapes: false,
             has_header,
             columns: vec![&column],
         };

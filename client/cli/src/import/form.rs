@@ -6,19 +6,18 @@ use std::path::Path;
 use quoit_admin::{count_of, names_text};
 use quoit_client::{SchemaKey, TableSchema};
 
-use super::arguments::{Format, ImportArguments};
-use super::columns::{
-    Column, ColumnError, KeyFinder, columns_of_lines, count_fields, without_line_end, without_mark,
-};
+use super::arguments::{Escapes, Format, ImportArguments};
+use super::columns::{Column, ColumnError, KeyFinder};
 use super::delimiter::{Delimiter, FirstLines, delimiter_name, named_for_excel};
+use super::exported;
+use super::header::{self, Header};
 use super::items::rows::CsvItems;
 use super::json::{JsonLines, is_json, needs_conversion};
-use super::malformed::Malformed;
 use super::reader::{Content, Reader, is_blank};
 use super::records::RecordCutter;
+use super::scrutiny::Scrutiny;
 use super::source::{self, Input, Text};
-use super::{binary, exported};
-use crate::command;
+use super::warnings::{Doubt, Warning};
 use crate::definitions::Definitions;
 use crate::definitions::text::{LINE_BYTES_MAX, LINE_START};
 use crate::failure::CommandError;
@@ -52,9 +51,12 @@ pub(super) fn read_text(
     arguments: &ImportArguments,
 ) -> Result<Text, CommandError> {
     let mut text = source::text(input, is_live, arguments.encoding)
-        .map_err(|error| refused(format!("{}: {error}", arguments.file.display())))?;
-    if text.is_binary && arguments.format.is_none() {
-        return Err(refused(binary_text(arguments, text.input.sample())));
+        .map_err(|error| source::unreadable(&arguments.file, &error))?;
+    // Text in UTF-16 shows at once.
+    if text.input.sample().iter().take(2).any(|byte| *byte == 0)
+        && !arguments.allow.contains(&Doubt::OddText)
+    {
+        return Err(refused(format_args!("line 1: {}", Warning::NoText.cause())));
     }
     if arguments.skip_lines > 0 {
         let line_end = line_end(text.input.sample(), false);
@@ -65,8 +67,9 @@ pub(super) fn read_text(
         text.left_out.push("the lines of --skip-lines".to_owned());
         text.skipped_lines = arguments.skip_lines;
     }
-    let is_csv =
-        arguments.format == Some(Format::Csv) || arguments.delimiter.is_some() || arguments.header;
+    let is_csv = arguments.format == Some(Format::Csv)
+        || arguments.delimiter.is_some()
+        || arguments.has_names();
     if !is_csv && text.input.sample().starts_with(LINE_START.as_bytes()) {
         let taken = text.input.take_line(LINE_BYTES_MAX, is_live);
         let (line, rest) = taken.map_err(|error| source::unreadable(&arguments.file, &error))?;
@@ -94,10 +97,10 @@ pub(super) fn prepare(
     let format = arguments.format.unwrap_or_else(|| format_of(arguments, text.input.sample()));
     let skipped_bytes = text.skipped_bytes;
     let prepared = match (schema, &arguments.key) {
-        (Some(_), _) if !arguments.header => {
+        (Some(_), _) if !arguments.has_names() => {
             return Err(refused(
-                "the table has a schema, and the file is no JSON: to import it as CSV, begin it with the names of the \
-                 attributes, and use --header",
+                "the table has a schema, and the file is no JSON: to import it as CSV, use --header if its first line has \
+                 the names of the attributes, or else name them with --columns",
             ));
         }
         (Some(schema), _) => {
@@ -109,6 +112,11 @@ pub(super) fn prepare(
         (None, _) if arguments.trim_all => {
             return Err(refused(
                 "a table without a schema stores whole lines: use --trim for the keys in place of --trim-all",
+            ));
+        }
+        (None, _) if arguments.columns.iter().any(|column| column.kind.is_some()) => {
+            return Err(refused(
+                "a table without a schema stores whole lines: leave the types out of --columns",
             ));
         }
         (None, None) if !arguments.restore => {
@@ -129,29 +137,18 @@ pub(super) fn is_csv_of_items(arguments: &ImportArguments, sample: &[u8]) -> boo
     let may_be_json = || matches!(sample.trim_ascii_start().first(), None | Some(b'{' | b'['));
     match arguments.format {
         Some(format) => format == Format::Csv,
-        None => arguments.header || (format_of(arguments, sample) == Format::Csv && !may_be_json()),
+        None => {
+            arguments.has_names() || (format_of(arguments, sample) == Format::Csv && !may_be_json())
+        }
     }
-}
-
-/// Why a file without text is refused, and which commands take its bytes as they are.
-fn binary_text(arguments: &ImportArguments, sample: &[u8]) -> String {
-    let path = &arguments.file;
-    let file = if path == Path::new("-") { "FILE".to_owned() } else { command::file(path) };
-    format!(
-        "{}: it is {} and has no lines of text: `{} put {} KEY --file {file}` stores its bytes as one value; to \
-         import the bytes as lines all the same, use --format csv",
-        path.display(),
-        binary::kind(sample),
-        command::client(),
-        command::word(&arguments.table)
-    )
 }
 
 /// Returns the format from the file's name or its first bytes. If the command line has options for columns, the
 /// file is CSV, even if the first column contains JSON.
 fn format_of(arguments: &ImportArguments, sample: &[u8]) -> Format {
     let extension = extension(&arguments.file);
-    let has_columns = arguments.delimiter.is_some() || arguments.header || is_of_tabs(&extension);
+    let has_columns =
+        arguments.delimiter.is_some() || arguments.has_names() || is_of_tabs(&extension);
     let is_named = ["jsonl", "ndjson", "json"].contains(&extension.as_str());
     if is_named || !has_columns && is_json(sample) { Format::Jsonl } else { Format::Csv }
 }
@@ -183,10 +180,10 @@ fn prepare_json(
     arguments: &ImportArguments,
     key_bytes_max: usize,
 ) -> Result<Prepared, CommandError> {
-    if arguments.header {
-        return Err(refused("a file of JSON objects has no --header"));
+    if arguments.has_names() {
+        return Err(refused("a file of JSON objects has no --header and no --columns"));
     }
-    let Text { input, mut left_out, mut is_converted, skipped_lines, .. } = text;
+    let Text { input, mut left_out, mut is_converted, is_decoded, skipped_lines, .. } = text;
     let content = match (&arguments.key, &arguments.sort) {
         (None, _) => Content::Items,
         (Some(key), sort)
@@ -220,6 +217,7 @@ fn prepare_json(
     };
     let reader = Reader::new(cutter, finder, key_bytes_max)
         .with_content(content)
+        .with_scrutiny(Scrutiny::new(arguments, is_decoded))
         .trimming_keys(arguments.trim);
     Ok(Prepared { reader, header_bytes: 0, left_out, notes: Vec::new(), is_converted })
 }
@@ -231,23 +229,31 @@ fn prepare_csv(
     schema: Option<&TableSchema>,
     key_bytes_max: usize,
 ) -> Result<Prepared, CommandError> {
-    let Text { input, mut left_out, is_converted, .. } = text;
+    let Text { input, mut left_out, is_converted, is_decoded, .. } = text;
     let quoting = !arguments.no_quote;
     let line_end = line_end(input.sample(), quoting);
     let sample = input.sample().to_vec();
-    let first_lines = FirstLines {
+    let mut first_lines = FirstLines {
         sample: &sample,
         is_whole: input.is_whole(),
         line_end,
         quoting,
+        has_escapes: arguments.escapes == Some(Escapes::Backslash),
         has_header: arguments.header,
         columns: [Some(key), sort].into_iter().flatten().collect(),
     };
     let mut notes = Vec::new();
     let delimiter = delimiter(&first_lines, arguments, &mut notes)?;
+    if arguments.escapes.is_none() && first_lines.prove_escapes(delimiter) {
+        first_lines.has_escapes = true;
+        notes.push(
+            "backslashes are read as escapes; if they are ordinary characters, use --escapes none"
+                .to_owned(),
+        );
+    }
+    let syntax = first_lines.syntax(delimiter);
 
-    let quoted_by = quoting.then_some(delimiter);
-    let mut cutter = RecordCutter::new(Box::new(input) as Input, quoted_by, RECORD_BYTES_MAX)
+    let mut cutter = RecordCutter::new(Box::new(input) as Input, Some(syntax), RECORD_BYTES_MAX)
         .with_line_end(line_end)
         .after_lines(arguments.skip_lines);
     let mut header_bytes = 0;
@@ -257,12 +263,13 @@ fn prepare_csv(
         left_out.push("the first line, which names the delimiter".to_owned());
     }
     let skipped = u64::from(arguments.skip_lines);
-    let mut header = None;
+    let given = Vec::from_iter(arguments.columns.iter().map(|it| it.name.clone().into_bytes()));
+    let mut header = (!given.is_empty()).then_some(given);
     if arguments.header {
         let line = first_lines.only_header_line(delimiter).map(|line| line + skipped);
-        let Header { record, file_bytes, titles } =
-            read_header(&mut cutter, line.unwrap_or(0), delimiter, arguments)?;
-        header = Some(record);
+        let Header { names, file_bytes, titles } =
+            header::read(&mut cutter, line.unwrap_or(0), syntax, arguments)?;
+        header = Some(names);
         header_bytes += file_bytes;
         if let Some(line) = line.filter(|_| titles > 0) {
             let titles = count_of(titles, "line");
@@ -277,58 +284,37 @@ fn prepare_csv(
         left_out.push("the line ends".to_owned());
     }
     let header = header.as_deref();
-    let finder = KeyFinder::csv(delimiter, quoting, key, sort, header).map_err(|error| {
+    let finder = KeyFinder::csv(syntax, key, sort, header).map_err(|error| {
         refused(no_column(&error, &first_lines.header_lines(delimiter), skipped))
     })?;
-    let columns = header.map(|header| count_fields(without_line_end(header), delimiter, quoting));
-    let items = schema.zip(header).map(|(schema, header)| {
-        CsvItems::new(schema, without_mark(header), &finder, arguments.trim_all)
+    let mut lines = first_lines.lines(delimiter);
+    let above = u64::from(named_for_excel(&sample).is_some());
+    lines.retain(|(line, record)| *line > above && !is_blank(record, &finder));
+    if let KeyFinder::Csv { key: at, .. } = finder
+        && (!arguments.header || key.index(None).is_ok())
+    {
+        header::check(&lines, syntax, at, arguments)?;
+    }
+    let header_line = first_lines.only_header_line(delimiter).filter(|_| arguments.header);
+    let rows = lines.iter().skip(arguments.header.into());
+    let rows = rows.filter(|(line, _)| Some(*line) > header_line);
+    let rows = Vec::from_iter(rows.map(|(_, record)| Vec::from_iter(syntax.fields(record))));
+    let items = schema.zip(header).map(|(schema, names)| {
+        CsvItems::new(schema, names, &finder, arguments).map(|items| items.beginning_with(&rows))
     });
+    // Some programs end each row with a delimiter, but not the header.
+    let is_closed = |names: usize| {
+        rows.len() > 1 && rows.iter().all(|row| row.len() == names + 1 && row[names].is_empty())
+    };
+    let named = header.map(|names| names.len() + usize::from(is_closed(names.len())));
+    let mut scrutiny = Scrutiny::new(arguments, is_decoded);
+    scrutiny.names = header.map(Vec::from).unwrap_or_default();
+    scrutiny.columns = named.or_else(|| first_lines.usual_width(delimiter));
     let reader = Reader::new(cutter, finder, key_bytes_max)
-        .with_items(items.transpose().map_err(|why| refused(format_args!("the header: {why}")))?)
-        .with_columns(columns)
+        .with_items(items.transpose().map_err(|why| refused(format_args!("the columns: {why}")))?)
+        .with_scrutiny(scrutiny)
         .trimming_keys(arguments.trim || arguments.trim_all);
     Ok(Prepared { reader, header_bytes, left_out, notes, is_converted })
-}
-
-/// The line with the names of the columns.
-struct Header {
-    record: Vec<u8>,
-    /// Number of bytes that were read up to its end.
-    file_bytes: u64,
-    /// Number of lines above it that are not blank.
-    titles: u64,
-}
-
-/// Reads the first line from `line_min` on that is not blank.
-fn read_header(
-    cutter: &mut RecordCutter<Input>,
-    line_min: u64,
-    delimiter: u8,
-    arguments: &ImportArguments,
-) -> Result<Header, CommandError> {
-    let quoting = !arguments.no_quote;
-    let any = KeyFinder::Csv { delimiter, quoting, key: 0, sort: None };
-    let (mut file_bytes, mut titles) = (0, 0);
-    loop {
-        let cut = cutter.next().map_err(|error| source::unreadable(&arguments.file, &error))?;
-        let cut = cut.ok_or_else(|| refused("the file is empty: it has no header"))?;
-        file_bytes += cut.file_bytes;
-        if cut.line < line_min {
-            titles += u64::from(!cut.record.is_ok_and(|record| is_blank(&record, &any)));
-            continue;
-        }
-        let wrong = |why: Malformed| refused(format!("the header: {why}"));
-        let record = cut.record.map_err(wrong)?;
-        if !is_blank(&record, &any) {
-            let columns = columns_of_lines(without_line_end(&record), delimiter, quoting);
-            // Otherwise the rows on the line of the header would be lost with it.
-            if columns.is_some_and(|columns| columns > 1) {
-                return Err(wrong(Malformed::MixedLineEnds));
-            }
-            return Ok(Header { record, file_bytes, titles });
-        }
-    }
 }
 
 /// Returns the delimiter of the columns.
@@ -355,16 +341,18 @@ fn delimiter(
                 ));
             }
             let rare = first_lines.rare_delimiter(found);
-            if rare.is_none_or(|rare| rare == b' ') && first_lines.is_aligned(found) {
-                notes.push(
-                    "each line is one column; if spaces align several columns, use \
-                     `awk '{$1=$1}1' FILE | quoit import --delimiter ' ' ... -`"
-                        .to_owned(),
-                );
-            } else if let Some(rare) = rare.map(delimiter_name) {
-                notes.push(format!(
-                    "each line is one column; if {rare} separates columns, use --delimiter {rare}"
-                ));
+            let remedy = if rare.is_none_or(|rare| rare == b' ') && first_lines.is_aligned(found) {
+                Some("spaces align several columns, use `awk '{$1=$1}1' FILE | quoit import --delimiter ' ' ... -`".to_owned())
+            } else {
+                rare.map(delimiter_name)
+                    .map(|rare| format!("{rare} separates columns, use --delimiter {rare}"))
+            };
+            // The first record of a binary file gets a better message.
+            if let Some(remedy) = remedy.filter(|_| !first_lines.sample.contains(&0)) {
+                return Err(refused(format_args!(
+                    "each line is one column: if {remedy}; if each line is a key, use --delimiter {}",
+                    delimiter_name(found)
+                )));
             }
             Ok(found)
         }

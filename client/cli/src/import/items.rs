@@ -3,6 +3,7 @@
 //! | input | read by |
 //! |---|---|
 //! | DynamoDB JSON, and ordinary JSON | [`splitter`] finds the objects, and [`objects`] makes items of them |
+//! | the files of AWS's other tools | [`tools`] finds the items in their objects |
 //! | the folder of an export from DynamoDB | [`folder`] lists its files, which have DynamoDB JSON |
 //! | CSV | the reader of other imports finds the rows, and [`rows`] makes items of them |
 
@@ -13,6 +14,7 @@ pub(super) mod rows;
 pub(crate) mod splitter;
 #[cfg(test)]
 mod tests;
+mod tools;
 
 use quoit_admin::{keys_text, parse_key_attribute, safe_text};
 use quoit_client::items::Item;
@@ -48,6 +50,7 @@ pub(super) fn schema_for(
     let needs_schema = exported.is_some()
         || arguments.format == Some(Format::DynamodbJson)
         || arguments.ttl_attribute.is_some()
+        || arguments.columns.iter().any(|column| column.kind.is_some())
         || sample.is_none_or(|sample| shows_items(arguments, sample));
     match table.map(|table| table.schema.as_deref()) {
         Some(Some(schema)) => check_flags(arguments, schema).map(|()| Some(schema.clone())),
@@ -78,7 +81,13 @@ fn new_schema(
     arguments: &ImportArguments,
     exported: Option<&TableSchema>,
 ) -> Result<TableSchema, CommandError> {
-    let attribute = |column: &Column| parse_key_attribute(column.name()).map_err(refused);
+    let attribute = |column: &Column| {
+        let named = arguments.columns.iter().find(|named| named.name == column.name());
+        match named.and_then(|named| named.kind?.key_type()) {
+            Some(key_type) => Ok(SchemaKey::new(column.name(), key_type)),
+            None => parse_key_attribute(column.name()).map_err(refused),
+        }
+    };
     let mut keys = match (&arguments.key, exported) {
         (Some(key), _) => SchemaKeys { partition: attribute(key)?, sort: None },
         (None, Some(exported)) => exported.keys.clone(),

@@ -68,6 +68,26 @@ pub(crate) enum Malformed {
          use --no-quote"
     )]
     StrayQuote,
+    /// Text follows the closing quote of a field.
+    #[error(
+        "text follows a closing quote; if backslashes escape quotes, use --escapes backslash; without quoting use --no-quote"
+    )]
+    AfterQuote,
+    /// A backslash stands before this byte, with which it has no meaning.
+    #[error(
+        "a backslash before '{}' is no escape; if backslashes are ordinary characters, use --escapes none",
+        .0.escape_ascii()
+    )]
+    Escape(u8),
+    /// The record has another content with escapes than without.
+    #[error(
+        "its backslashes may be escapes, as cqlsh, MySQL and PostgreSQL write them: say with --escapes backslash or \
+         --escapes none whether they are"
+    )]
+    MaybeEscaped,
+    /// The record can be stored, but probably not as the file means it. The text is a whole sentence.
+    #[error("{0}")]
+    Doubtful(String),
     /// Some lines end with line feeds, others with carriage returns.
     #[error(
         "it holds several lines that end in carriage returns alone; `tr '\\r' '\\n' <FILE` gives all \

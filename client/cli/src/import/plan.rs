@@ -3,11 +3,10 @@
 use quoit_admin::{count_of, count_text};
 use quoit_client::TableSchema;
 
-use super::arguments::{Format, ImportArguments};
+use super::arguments::ImportArguments;
 use super::destination::Destination;
 use super::form::{Prepared, is_csv_of_items, prepare, read_text, refused};
 use super::items::folder::{self, DataFile};
-use super::items::objects::Dialect;
 use super::items::reader::ItemReader;
 use super::reader::FileEnd;
 use super::source::{self, Text};
@@ -79,7 +78,7 @@ impl Plan {
             }
             Opened::Export(files) => {
                 let schema = schema.expect("only tables with a schema take folders");
-                Ok((Self::Export(ItemReader::new(schema, Dialect::Typed, 0), files), None))
+                Ok((Self::Export(ItemReader::new(schema, arguments, None), files), None))
             }
         }
     }
@@ -94,12 +93,7 @@ impl Plan {
         else {
             return Ok(Self::Records(Box::new(prepare(text, arguments, schema, key_bytes_max)?)));
         };
-        let dialect = if arguments.format == Some(Format::Jsonl) {
-            Dialect::Ordinary
-        } else {
-            Dialect::Typed
-        };
-        Ok(Self::Items(ItemReader::new(schema, dialect, text.skipped_lines), Box::new(text)))
+        Ok(Self::Items(ItemReader::new(schema, arguments, Some(&text)), Box::new(text)))
     }
 
     /// Refuses an input whose first item does not fit. The keys of a table cannot change, so a mistyped key must not leave
@@ -154,6 +148,5 @@ impl Plan {
 
 fn text_of(file: &DataFile) -> Result<Text, CommandError> {
     let (input, _) = source::open(&file.path)?;
-    source::text(input, false, None)
-        .map_err(|error| CommandError::BadInput(format!("{}: {error}", file.path.display())))
+    source::text(input, false, None).map_err(|error| source::unreadable(&file.path, &error))
 }

@@ -7,12 +7,13 @@ use std::thread;
 use quoit_client::{Expiry, Key};
 use tokio::sync::mpsc;
 
-use super::columns::{KeyFinder, MARK, columns_of_lines, count_fields, fields, without_line_end};
+use super::columns::{KeyFinder, MARK, without_line_end};
 use super::exported;
 use super::items::rows::CsvItems;
 use super::malformed::Malformed;
 use super::records::{Cut, RecordCutter};
-use super::warnings::{KeysSeen, NumberWatch, Warning, Warnings};
+use super::scrutiny::Scrutiny;
+use super::warnings::{Warning, Warnings};
 use crate::order::{Order, OrderWatch};
 use crate::restoration::StoredValue;
 
@@ -84,11 +85,8 @@ pub(crate) struct Reader {
     /// Converts the rows, if the table has a schema.
     items: Option<CsvItems>,
     trims_keys: bool,
-    /// The number of columns of the first line.
-    columns: Option<usize>,
+    scrutiny: Scrutiny,
     watch: OrderWatch,
-    seen: KeysSeen,
-    numbers: NumberWatch,
     /// The kinds of warnings that were already sent.
     reported: BTreeSet<Warning>,
     end: FileEnd,
@@ -107,10 +105,8 @@ impl Reader {
             content: Content::Values,
             items: None,
             trims_keys: false,
-            columns: None,
+            scrutiny: Scrutiny::default(),
             watch: OrderWatch::default(),
-            seen: KeysSeen::default(),
-            numbers: NumberWatch::default(),
             reported: BTreeSet::new(),
             end: FileEnd::default(),
         }
@@ -141,9 +137,9 @@ impl Reader {
         Self { trims_keys, ..self }
     }
 
-    /// Sets the number of columns of the header.
-    pub(crate) fn with_columns(self, columns: Option<usize>) -> Self {
-        Self { columns, ..self }
+    /// Sets the checks of the records.
+    pub(super) fn with_scrutiny(self, scrutiny: Scrutiny) -> Self {
+        Self { scrutiny, ..self }
     }
 
     /// Starts the thread: see [`read_on_thread`].
@@ -176,15 +172,12 @@ impl Reader {
 
     /// Returns sentences about the kinds of warnings that first occurred since the last call.
     fn new_warnings(&mut self) -> Vec<String> {
-        let mut warnings = self.end.warnings.clone();
-        self.numbers.add_early_warnings(&mut warnings);
-        let sentences = warnings.new_sentences(&mut self.reported);
+        let sentences = self.end.warnings.new_sentences(&mut self.reported);
         self.end.reported.extend_from_slice(&sentences);
         sentences
     }
 
-    fn end(mut self) -> FileEnd {
-        self.numbers.add_warnings(&mut self.end.warnings);
+    fn end(self) -> FileEnd {
         FileEnd {
             restoring: self.watch.restoring(),
             last_line_is_open: self.cutter.last_line_is_open(),
@@ -201,6 +194,7 @@ impl Reader {
             return None;
         }
         let item = record.and_then(|record| {
+            self.scrutiny.check_encoding(line, &record, &mut self.end.warnings)?;
             if self.content == Content::ItemsOrValues {
                 let is_item = exported::item(&record).is_some();
                 self.content = if is_item { Content::Items } else { Content::Values };
@@ -211,17 +205,10 @@ impl Reader {
             };
             let Key { partition, sort } = &item.0;
             self.watch.observe(partition, sort);
-            // Different texts can be the same key, such as the numbers 7 and 007.
-            let stored = self
-                .items
-                .as_ref()
-                .map(|items| items.stored(&item.0, &item.1[0].bytes))
-                .transpose()?;
-            let (key, _) = stored.as_ref().unwrap_or(&item);
-            if self.seen.has(&key.partition, &key.sort) {
-                self.end.warnings.add(Warning::Repeated, line, partition);
+            match &self.items {
+                Some(items) => items.stored(&item.0, &item.1[0].bytes),
+                None => Ok(item),
             }
-            Ok(stored.unwrap_or(item))
         });
         Some(Row { line, file_bytes, item })
     }
@@ -236,7 +223,11 @@ impl Reader {
         if record.starts_with(MARK) {
             record.drain(..MARK.len());
         }
-        let has_other_columns = self.has_other_columns(&record)?;
+        if let KeyFinder::Csv { syntax, key, sort } = self.finder {
+            let is_stored = |column| self.items.is_some() || column == key || Some(column) == sort;
+            let (record, warnings) = (without_line_end(&record), &mut self.end.warnings);
+            self.scrutiny.check_record(line, record, syntax, is_stored, warnings)?;
+        }
         let (mut partition, mut sort) = self.finder.keys(&record, self.key_bytes_max)?;
         if self.trims_keys {
             (partition, sort) = (trimmed(&partition), trimmed(&sort));
@@ -244,34 +235,23 @@ impl Reader {
                 return Err(Malformed::EmptyKey);
             }
         }
-        if has_other_columns {
-            self.end.warnings.add(Warning::Columns, line, &partition);
+        let warnings = &mut self.end.warnings;
+        // JSON says exactly what its keys are.
+        if let KeyFinder::Csv { .. } = self.finder {
+            let are_texts = self.items.as_ref().map_or([true; 2], CsvItems::are_keys_texts);
+            self.scrutiny.check_keys(line, [&partition, &sort], are_texts, warnings)?;
         }
-        if self.items.as_ref().is_some_and(|items| items.keeps_padding(&sort, &record)) {
-            self.end.warnings.add(Warning::Padding, line, &partition);
-        }
-        // The warnings are about keys whose text matters.
-        if self.items.as_ref().is_none_or(CsvItems::has_text_key) {
-            self.end.warnings.inspect(line, &partition, &record);
-            self.numbers.observe(line, &partition);
+        match &self.items {
+            Some(items) if items.keeps_padding(&record) => {
+                warnings.judge(Warning::Padding, &self.scrutiny.allowed, line, &partition)?;
+            }
+            None if std::str::from_utf8(&record).is_err() => {
+                warnings.add(Warning::LineEncoding, line, &partition)
+            }
+            Some(_) | None => {}
         }
         let key = Key { partition: partition.into(), sort: sort.into() };
         Ok((key, vec![StoredValue { bytes: record.into(), expiry: Expiry::TableDefault }]))
-    }
-
-    /// Whether the record has another number of columns than the first one. A record that consists of several
-    /// records of the usual number of columns, separated by carriage returns, is malformed.
-    fn has_other_columns(&mut self, record: &[u8]) -> Result<bool, Malformed> {
-        let KeyFinder::Csv { delimiter, quoting, .. } = self.finder else {
-            return Ok(false);
-        };
-        let record = without_line_end(record);
-        let columns = count_fields(record, delimiter, quoting);
-        let usual = *self.columns.get_or_insert(columns);
-        if usual > 1 && columns_of_lines(record, delimiter, quoting) == Some(usual) {
-            return Err(Malformed::MixedLineEnds);
-        }
-        Ok(columns != usual)
     }
 }
 
@@ -300,10 +280,10 @@ pub(crate) fn is_blank(record: &[u8], finder: &KeyFinder) -> bool {
         text.iter().all(|&byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x1a))
     };
     match *finder {
-        KeyFinder::Csv { delimiter, quoting, .. }
-            if record.first().is_some_and(|first| [delimiter, b'"'].contains(first)) =>
+        KeyFinder::Csv { syntax, .. }
+            if record.first().is_some_and(|first| [syntax.delimiter, b'"'].contains(first)) =>
         {
-            fields(record, delimiter, quoting).all(|field| is_empty(&field))
+            syntax.fields(record).all(|field| is_empty(&field))
         }
         _ => is_empty(record),
     }
@@ -317,15 +297,17 @@ fn trimmed(key: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::import::syntax::Syntax;
 
     #[test]
     fn rows_arrive_in_order_and_the_end_has_the_order_of_an_export() {
         let text: String = (1..=1_000).map(|number| format!("{number};x\n")).collect();
         let length = text.len() as u64;
         let input: Box<dyn Read + Send> = Box::new(io::Cursor::new(text));
-        let finder = KeyFinder::Csv { delimiter: b';', quoting: true, key: 0, sort: None };
+        let finder = KeyFinder::Csv { syntax: Syntax::SEMICOLONS, key: 0, sort: None };
         let mut receiver =
-            Reader::new(RecordCutter::new(input, Some(b';'), 1 << 20), finder, 64).start();
+            Reader::new(RecordCutter::new(input, Some(Syntax::SEMICOLONS), 1 << 20), finder, 64)
+                .start();
         let (mut rows, mut end) = (Vec::new(), None);
         while let Some(message) = receiver.blocking_recv() {
             match message {
@@ -367,16 +349,16 @@ mod tests {
     fn rows_and_warnings_of_an_open_pipe_arrive_before_the_next_read() {
         let (asked, was_asked) = std::sync::mpsc::channel();
         let (close, closed) = std::sync::mpsc::channel();
-        let input = OpenPipe { text: Some(b"1;a\n 2;b\n\n3;op"), asked, closed };
-        let finder = KeyFinder::Csv { delimiter: b';', quoting: true, key: 0, sort: None };
-        let cutter = RecordCutter::new(Box::new(input) as _, Some(b';'), 1 << 20);
+        let input = OpenPipe { text: Some(b"1;a\n2;\xe9\n\n3;op"), asked, closed };
+        let finder = KeyFinder::Csv { syntax: Syntax::SEMICOLONS, key: 0, sort: None };
+        let cutter = RecordCutter::new(Box::new(input) as _, Some(Syntax::SEMICOLONS), 1 << 20);
         let mut receiver = Reader::new(cutter, finder, 64).start();
         was_asked.recv().expect("the reader wants more");
         let first = receiver.try_recv().expect("the first rows are there before the next read");
         assert!(matches!(first, FromReader::Rows(rows) if rows.len() == 2), "two rows are whole");
         let second = receiver.try_recv().expect("so is what may be wrong with them");
         let FromReader::Warnings(warnings) = &second else { panic!("{second:?}") };
-        assert!(warnings[0].starts_with("warning: 1 key has spaces around it (first: line 2"));
+        assert!(warnings[0].starts_with("warning: 1 line is not UTF-8 (first: line 2"));
         drop(close);
     }
 }

@@ -1,15 +1,16 @@
 //! Splits a file into records, each with the exact bytes between two line ends.
 //!
-//! A record is a line. In CSV with quotes (RFC 4180), line ends inside quotes are a part of the record. The
+//! A record is a line. In CSV, line ends that are quoted or escaped are a part of the record. The
 //! bytes do not change, not even a carriage return before the line end, so that an export can return them. At
 //! most one record of the maximum length and one piece of input are in memory.
 
 use std::io::{self, Read};
 
-use memchr::{memchr, memchr_iter, memchr2};
+use memchr::{memchr, memchr_iter, memchr2, memchr3};
 
-use super::columns::{MARK, QuoteState};
+use super::columns::MARK;
 use super::malformed::Malformed;
+use super::syntax::{State, Syntax};
 
 /// Number of bytes that are read at once.
 const PIECE_BYTES: usize = 256 << 10;
@@ -33,11 +34,11 @@ pub(crate) struct RecordCutter<R> {
     start: usize,
     /// Index in `buffer` up to which the end of the record has been searched.
     scanned: usize,
-    state: QuoteState,
+    state: State,
     /// Whether text follows a closing quote.
     has_stray_quote: bool,
-    /// The delimiter, if quotes have a meaning.
-    quoted_by: Option<u8>,
+    /// The syntax, if it can make a line end a part of a record.
+    syntax: Option<Syntax>,
     line_end: u8,
     record_bytes_max: usize,
     line: u64,
@@ -46,17 +47,17 @@ pub(crate) struct RecordCutter<R> {
 }
 
 impl<R: Read> RecordCutter<R> {
-    /// Creates a cutter of lines or, if `quoted_by` is a delimiter, of CSV records with quotes. A record longer
+    /// Creates a cutter of lines or, with a `syntax`, of CSV records. A record longer
     /// than `record_bytes_max` is malformed.
-    pub(crate) fn new(input: R, quoted_by: Option<u8>, record_bytes_max: usize) -> Self {
+    pub(crate) fn new(input: R, syntax: Option<Syntax>, record_bytes_max: usize) -> Self {
         Self {
             input,
             buffer: Vec::new(),
             start: 0,
             scanned: 0,
-            state: QuoteState::FieldStart,
+            state: State::FieldStart,
             has_stray_quote: false,
-            quoted_by,
+            syntax: syntax.filter(|it| it.quoting || it.has_escapes),
             line_end: b'\n',
             record_bytes_max,
             line: 1,
@@ -114,7 +115,7 @@ impl<R: Read> RecordCutter<R> {
 
     /// Returns the index of the line end that ends the record, if it is in the buffer.
     fn find_end(&mut self) -> Option<usize> {
-        let Some(delimiter) = self.quoted_by else {
+        let Some(syntax) = self.syntax else {
             let rest = &self.buffer[self.scanned..];
             let at = memchr(self.line_end, rest);
             self.scanned = at.map_or(self.buffer.len(), |at| self.scanned + at);
@@ -133,17 +134,17 @@ impl<R: Read> RecordCutter<R> {
             let rest = &self.buffer[self.scanned..];
             // Within a field, only these bytes change the state.
             let skipped = match self.state {
-                QuoteState::Plain => memchr2(delimiter, self.line_end, rest),
-                QuoteState::Quoted => memchr(b'"', rest),
+                State::Plain => memchr3(syntax.delimiter, self.line_end, b'\\', rest),
+                State::Quoted => memchr2(b'"', b'\\', rest),
                 _ => Some(0),
             };
             self.scanned += skipped.unwrap_or(rest.len());
             let byte = *self.buffer.get(self.scanned)?;
-            if byte == self.line_end && self.state != QuoteState::Quoted {
+            if byte == self.line_end && !self.state.takes_any_byte() {
                 return Some(self.scanned);
             }
-            let after = self.state.after(byte, delimiter);
-            self.has_stray_quote |= self.state.is_after_quote() && after == QuoteState::Plain;
+            let after = syntax.after(self.state, byte);
+            self.has_stray_quote |= self.state.is_after_quote() && after == State::Plain;
             self.state = after;
             self.scanned += 1;
         }
@@ -165,7 +166,7 @@ impl<R: Read> RecordCutter<R> {
         self.line += line_ends as u64;
         self.start = end;
         self.scanned = end;
-        self.state = QuoteState::FieldStart;
+        self.state = State::FieldStart;
         self.has_stray_quote = false;
         cut
     }
@@ -206,7 +207,7 @@ impl<R: Read> RecordCutter<R> {
         if self.start == end {
             return None;
         }
-        if self.state == QuoteState::Quoted {
+        if self.state == State::Quoted {
             let first_end = self.first_line_end();
             self.last_line_is_open |= first_end.is_none();
             let end = first_end.map_or(end, |at| at + 1);
@@ -247,7 +248,8 @@ mod tests {
     const LIMIT: usize = 64;
 
     fn cut_all(bytes: &[u8], quoted_by: Option<u8>) -> Vec<Cut> {
-        let mut cutter = RecordCutter::new(bytes, quoted_by, LIMIT);
+        let syntax = quoted_by.map(|delimiter| Syntax { delimiter, ..Syntax::SEMICOLONS });
+        let mut cutter = RecordCutter::new(bytes, syntax, LIMIT);
         let mut cuts = Vec::new();
         while let Some(cut) = cutter.next().expect("memory reads") {
             cuts.push(cut);
@@ -321,9 +323,10 @@ mod tests {
     #[test]
     fn lines_may_end_in_carriage_returns_and_the_file_in_ctrl_z() {
         let mut cutter =
-            RecordCutter::new(&b"a,\"x\ny\"\rb\r\x1a"[..], Some(b','), LIMIT).with_line_end(b'\r');
+            RecordCutter::new(&b"a;\"x\ny\"\rb\r\x1a"[..], Some(Syntax::SEMICOLONS), LIMIT)
+                .with_line_end(b'\r');
         let mut next = || cutter.next().expect("memory reads").map(|cut| (cut.line, cut.record));
-        assert_eq!(next(), Some((1, Ok(b"a,\"x\ny\"".to_vec()))));
+        assert_eq!(next(), Some((1, Ok(b"a;\"x\ny\"".to_vec()))));
         assert_eq!(next(), Some((2, Ok(b"b".to_vec()))));
         assert_eq!(next(), Some((3, Ok(Vec::new()))));
         assert_eq!(next(), None);
@@ -368,15 +371,16 @@ mod tests {
         }
 
         #[test]
-        fn records_and_fields_are_those_of_the_csv_crate(file in "[ab;\"\n]{0,60}") {
+        fn records_and_fields_are_those_of_the_csv_crate(file in "(([ab][ab\"]{0,2}|\"([ab;\n]|\"\"){0,4}\")?[;\n]){0,12}") {
             let cuts = cut_all(file.as_bytes(), Some(b';'));
-            prop_assume!(cuts.iter().all(|cut| cut.record.is_ok()));
+            let is_good = |cut: &Cut| cut.record.as_ref().is_ok_and(|it| Syntax::SEMICOLONS.is_well_formed(it));
+            prop_assume!(cuts.iter().all(is_good));
             let ours: Vec<Vec<Vec<u8>>> = cuts
                 .iter()
                 .filter_map(|cut| cut.record.as_ref().ok())
                 .filter(|record| !record.is_empty())
                 .map(|record| {
-                    super::super::columns::fields(record, b';', true)
+                    Syntax::SEMICOLONS.fields(record)
                         .map(|field| field.into_owned())
                         .collect()
                 })

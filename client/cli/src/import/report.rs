@@ -67,11 +67,6 @@ impl Report {
             unreported.for_each(|sentence| note(sentence));
             let table = command::option("--table", &arguments.table);
             let export = format!("{} export {table}", options.program());
-            if self.has_items && end.warnings.has_repeated_keys() {
-                note(
-                    "if these items differ in a sort key, import them into a new table that has one: see --sort",
-                );
-            }
             // For the items of an export, the text says that their times of expiry were restored. That would be wrong.
             if !self.has_inexact_expiry && !self.has_items {
                 note(&order_text(&end, &self.tally, self.left_out, &export));

@@ -1,41 +1,24 @@
-//! Converts a file to text: unpacks gzip, converts UTF-16 and other encodings to UTF-8, and removes the byte
-//! order mark. A file that does not consist of lines of text is refused, with a command that converts it. Text
-//! in UTF-8 or in an unknown encoding stays unchanged.
+//! Converts a file to text: unpacks gzip, and converts to UTF-8 from the encoding that a byte order mark or the user names. Without
+//! either, the bytes stay unchanged.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
-use super::binary::is_binary;
-use super::unsupported::{self, UnsupportedFormat};
 use crate::definitions::Definitions;
 use crate::failure::CommandError;
 
 /// Maximum number of bytes that are examined to determine the format of a file.
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
-/// Number of bytes that are decoded at once.
-const PIECE_BYTES: usize = 64 << 10;
-/// Minimum number of NUL bytes in a text that is recognised as UTF-16 without a byte order mark.
-const NULS_OF_UTF16_MIN: usize = 3;
 
 const GZIP: &[u8] = b"\x1f\x8b";
 
 /// Input that can be moved to the thread that reads it.
 pub(crate) type Input = Box<dyn Read + Send>;
-
-/// Why a file cannot be converted to text. Nothing was stored.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SourceError {
-    /// The file cannot be read, or its packing or its encoding is broken.
-    #[error("it cannot be read: {0}")]
-    Io(#[from] io::Error),
-    /// The file holds no lines of text.
-    #[error("it is {0}")]
-    UnsupportedFormat(UnsupportedFormat),
-}
 
 /// An input whose first bytes can be examined before it is read.
 pub(crate) struct Sampled {
@@ -166,8 +149,8 @@ pub(crate) struct Text {
     pub(crate) left_out: Vec<String>,
     /// Whether the input has another length than the file.
     pub(crate) is_converted: bool,
-    /// Whether the bytes are not text in any encoding. Then `input` has them unchanged.
-    pub(crate) is_binary: bool,
+    /// Whether the text was converted from another encoding: see [`is_damaged`].
+    pub(crate) is_decoded: bool,
     /// Length of the lines that were left out before `input`, in bytes.
     pub(crate) skipped_bytes: u64,
     /// Number of these lines.
@@ -181,7 +164,7 @@ pub(crate) fn text(
     input: Input,
     is_live: bool,
     encoding: Option<&'static Encoding>,
-) -> Result<Text, SourceError> {
+) -> io::Result<Text> {
     let (mut left_out, mut is_converted) = (Vec::new(), false);
     let mut input = Sampled::new(input, is_live)?;
     if input.sample().starts_with(GZIP) {
@@ -189,129 +172,32 @@ pub(crate) fn text(
         is_converted = true;
         left_out.push("the packing by gzip".to_owned());
     }
-    if let Some(unsupported) = unsupported::of_bytes(input.sample()) {
-        return Err(SourceError::UnsupportedFormat(unsupported));
-    }
     let marked = Encoding::for_bom(input.sample());
     if let Some((_, mark_bytes)) = marked {
         input.taken += mark_bytes;
         left_out.push("the byte order mark".to_owned());
     }
-    let known = marked.map(|(encoding, _)| encoding).or(encoding);
-    let guessed = utf16_without_mark(input.sample());
-    let is_binary = known.is_none() && is_binary(input.sample(), guessed);
-    let known = known.or(if is_binary { None } else { guessed });
-    if let Some(encoding) = known.filter(|&encoding| encoding != UTF_8) {
-        input = Sampled::new(Box::new(Decoding::new(input, encoding)), is_live)?;
+    let encoding = marked.map(|(encoding, _)| encoding).or(encoding).filter(|it| *it != UTF_8);
+    if let Some(known) = encoding {
+        let decoded = DecodeReaderBytesBuilder::new().encoding(encoding).build(input);
+        input = Sampled::new(Box::new(decoded), is_live)?;
         is_converted = true;
-        left_out.push(format!("the encoding {}", encoding.name()));
-    }
-    if let Some(unsupported) = unsupported::of_text(input.sample()) {
-        return Err(SourceError::UnsupportedFormat(unsupported));
+        left_out.push(format!("the encoding {}", known.name()));
     }
     Ok(Text {
         input,
         left_out,
         is_converted,
-        is_binary,
+        is_decoded: encoding.is_some(),
         skipped_bytes: 0,
         skipped_lines: 0,
         definitions: None,
     })
 }
 
-/// Recognises UTF-16 without a byte order mark. In such a text one byte of each ASCII character is NUL, nearly
-/// always the same one of the two. A text in another encoding that merely contains some NUL bytes has more
-/// pairs of ASCII characters than NUL bytes.
-fn utf16_without_mark(sample: &[u8]) -> Option<&'static Encoding> {
-    let (pairs, _) = sample.as_chunks::<2>();
-    let count = |wanted: fn(&[u8; 2]) -> bool| pairs.iter().filter(|pair| wanted(pair)).count();
-    let is_text = |byte: &u8| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~');
-    let big_endian = count(|pair| pair[0] == 0);
-    let little_endian = count(|pair| pair[1] == 0);
-    let ascii = pairs.iter().filter(|pair| pair.iter().all(is_text)).count();
-    let nuls_min = NULS_OF_UTF16_MIN.max(ascii + 1);
-    if little_endian >= nuls_min && little_endian > 10 * big_endian {
-        Some(UTF_16LE)
-    } else if big_endian >= nuls_min && big_endian > 10 * little_endian {
-        Some(UTF_16BE)
-    } else {
-        None
-    }
-}
-
-/// Reads text in any encoding as UTF-8.
-struct Decoding {
-    input: Sampled,
-    encoding: &'static Encoding,
-    decoder: encoding_rs::Decoder,
-    piece: Vec<u8>,
-    text: Vec<u8>,
-    /// Number of bytes of `text` that were read.
-    taken: usize,
-    state: DecodingState,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum DecodingState {
-    Reading,
-    /// The whole input was decoded.
-    Ended,
-    /// The bytes after `text` are not valid in the encoding.
-    Broken,
-}
-
-impl Decoding {
-    fn new(input: Sampled, encoding: &'static Encoding) -> Self {
-        Self {
-            input,
-            encoding,
-            decoder: encoding.new_decoder_without_bom_handling(),
-            piece: vec![0; PIECE_BYTES],
-            text: Vec::new(),
-            taken: 0,
-            state: DecodingState::Reading,
-        }
-    }
-
-    /// Decodes the next piece.
-    fn fill(&mut self) -> io::Result<()> {
-        let read = self.input.read(&mut self.piece)?;
-        let is_last = read == 0;
-        let longest = self.decoder.max_utf8_buffer_length_without_replacement(read);
-        self.text.resize(longest.ok_or(io::ErrorKind::OutOfMemory)?, 0);
-        self.taken = 0;
-        let piece = &self.piece[..read];
-        let (result, _, written) =
-            self.decoder.decode_to_utf8_without_replacement(piece, &mut self.text, is_last);
-        self.text.truncate(written);
-        self.state = match result {
-            DecoderResult::InputEmpty if is_last => DecodingState::Ended,
-            DecoderResult::InputEmpty => DecodingState::Reading,
-            DecoderResult::Malformed(..) | DecoderResult::OutputFull => DecodingState::Broken,
-        };
-        Ok(())
-    }
-}
-
-impl Read for Decoding {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.taken == self.text.len() {
-            match self.state {
-                DecodingState::Reading => self.fill()?,
-                DecodingState::Ended => return Ok(0),
-                DecodingState::Broken => {
-                    let name = self.encoding.name();
-                    let why =
-                        format!("what follows is not {name}; name its encoding with --encoding");
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-                }
-            }
-        }
-        let read = (&self.text[self.taken..]).read(buffer)?;
-        self.taken += read;
-        Ok(read)
-    }
+/// Whether a part of a decoded text has the character that replaces invalid bytes. With it, two keys could become one.
+pub(crate) fn is_damaged(text: &[u8]) -> bool {
+    memchr::memmem::find(text, "\u{fffd}".as_bytes()).is_some()
 }
 
 #[cfg(test)]
@@ -335,23 +221,13 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_read_with_and_without_a_byte_order_mark() {
+    fn utf_16_is_read_by_its_byte_order_mark() {
         let text = "id,name\r\n1001,Zoë 👩\r\n1002,Зоя\r\n".repeat(9_000);
         for bytes in [
             utf16(&text, b"\xff\xfe", u16::to_le_bytes),
             utf16(&text, b"\xfe\xff", u16::to_be_bytes),
-            utf16(&text, b"", u16::to_le_bytes),
-            utf16(&text, b"", u16::to_be_bytes),
         ] {
             assert!(read(&bytes, None).as_ref() == Ok(&text), "{:?}", &bytes[..8]);
-        }
-    }
-
-    #[test]
-    fn a_nul_in_a_text_does_not_make_it_utf_16() {
-        for line in ["1001,Zoe\0\n", "1001,Zoe\0\0\0\0\n", "12,Ann\0\n", "1,Ann\0\0\n", "a\n"] {
-            let text = line.repeat(5);
-            assert_eq!(read(text.as_bytes(), None).as_ref(), Ok(&text));
         }
     }
 
@@ -360,13 +236,6 @@ mod tests {
         assert_eq!(read(b"Zo\xeb\n", Some(WINDOWS_1252)).as_deref(), Ok("Zoë\n"));
         let marked = "\u{feff}Zoë\n".as_bytes();
         assert_eq!(read(marked, Some(WINDOWS_1252)).as_deref(), Ok("Zoë\n"));
-    }
-
-    #[test]
-    fn bytes_that_are_not_in_the_encoding_are_an_error_and_not_a_replacement_character() {
-        let half = utf16("1001,Zoe\r\n", b"\xff\xfe", u16::to_le_bytes);
-        let why = read(&half[..half.len() - 1], None).expect_err("half a character");
-        assert!(why.contains("not UTF-16LE"), "{why}");
     }
 
     #[test]

@@ -91,7 +91,7 @@ fn carriage_returns_alone_end_lines() {
     let text = "id,name\r1001,Zoe\r1002,Anna\r";
     let imported = check_keys("a.csv", text, "--header --key id", &BOTH);
     assert_eq!(imported.values(), ["1001,Zoe", "1002,Anna"]);
-    check_keys("a.csv", text, "--key 1", &["id", "1001", "1002"]);
+    check_keys("a.csv", text, "--key 1 --no-header", &["id", "1001", "1002"]);
     let imported = check_keys("a.jsonl", "{\"id\":1}\r{\"id\":2}\r", "--key id", &["1", "2"]);
     assert_eq!(imported.left_out, ["the line ends"]);
     let mixed = b"id,name\n1001,Zoe\r1002,Anna\r\n";
@@ -133,88 +133,202 @@ fn other_delimiters_than_commas_are_found_and_reported() {
 }
 
 #[test]
-fn a_rare_delimiter_is_pointed_out_if_each_line_is_one_column() {
-    let notes = |text: &str, options| {
-        import("a.txt", text.as_bytes(), options).expect("it can be read").notes
-    };
+fn a_rare_delimiter_must_be_named_if_each_line_is_one_column() {
     for (text, rare) in [
         ("1001:Zoe\n1002:Anna\n", "':'"),
         ("1001^Zoe\n1002^Anna\n", "'^'"),
         ("1001 Zoe\n1002 Anna\n", "' '"),
     ] {
-        let notes = notes(text, "--key 1");
-        assert!(notes[0].ends_with(&format!("use --delimiter {rare}")), "{notes:?}");
+        check_refused("a.txt", text.as_bytes(), "--key 1", &format!("use --delimiter {rare};"));
+        check_keys("a.txt", text, "--key 1 --delimiter ,", &Vec::from_iter(text.lines()));
     }
     for text in ["NAME    AGE\nweb-1   5d\nweb-22  12h\n", "  1  Zoe\n 10  Anna\n"] {
-        let notes = notes(text, "--key 1");
-        assert!(notes[0].contains("if spaces align several columns, use `awk"), "{notes:?}");
+        check_refused(
+            "a.txt",
+            text.as_bytes(),
+            "--key 1",
+            "if spaces align several columns, use `awk",
+        );
     }
-    for (text, options) in [
-        ("1001\n1002\n", "--key 1"),
-        ("12:30,Zoe\n12:45,Anna\n", "--key 1"),
-        ("name\nZoe Lee\nAnna Ray\n", "--header --key name"),
-    ] {
-        assert!(notes(text, options).is_empty(), "{text}");
-    }
+    check_keys("a.txt", "1001\n1002\n", "--key 1", &BOTH);
+    check_keys("a.txt", "12:30,Zoe\n12:45,Anna\n", "--key 1", &["12:30", "12:45"]);
+    check_keys(
+        "a.txt",
+        "name\nZoe Lee\nAnna Ray\n",
+        "--header --key name",
+        &["Zoe Lee", "Anna Ray"],
+    );
 }
 
 #[test]
-fn utf_16_is_converted_to_utf_8() {
-    let text = "id,name\r\n1001,Zoë\r\n1002,Anna\r\n";
-    for mark in [&b"\xff\xfe"[..], b""] {
-        let bytes = [mark, &utf16(text)].concat();
-        let imported = import("a.csv", &bytes, "--header --key id").expect("it can be read");
+fn utf_16_is_converted_by_its_mark_or_its_name() {
+    let bytes = utf16("id,name\r\n1001,Zoë\r\n1002,Anna\r\n");
+    let marked = [b"\xff\xfe", &bytes[..]].concat();
+    for (bytes, options) in
+        [(&marked, "--header --key id"), (&bytes, "--header --key id --encoding utf-16le")]
+    {
+        let imported = import("a.csv", bytes, options).expect("it can be read");
         assert_eq!(imported.keys(), BOTH);
         assert_eq!(imported.values()[0], "1001,Zoë\r");
     }
+    for options in ["--header --key id", "--key 1"] {
+        check_refused("a.csv", &bytes, options, "use --encoding utf-16le");
+    }
+    check_refused("a.json", &utf16("{\"id\":1}\n"), "--key id", "use --encoding utf-16le");
 }
 
 #[test]
-fn keys_in_another_encoding_get_a_warning_or_are_converted() {
+fn bytes_that_the_encoding_lacks_are_not_replaced_silently() {
+    let lone_half = [&utf16("\u{feff}1,a\n2,")[..], b"\x00\xd8", &utf16("\n")].concat();
+    let cut_off = [&utf16("\u{feff}{\"id\":1}\n")[..], b"{"].concat();
+    for (bytes, options) in [
+        (&lone_half[..], "--key 1"),
+        (&cut_off, "--key id"),
+        (b"1,a\n\x82,b\n", "--key 1 --encoding shift_jis"),
+    ] {
+        check_refused(
+            "a",
+            bytes,
+            options,
+            "line 2: it has bytes that are not valid in its encoding",
+        );
+    }
+}
+
+#[test]
+fn keys_in_another_encoding_are_refused_or_converted_and_values_stay() {
     let bytes = b"name,city\nZo\xeb,K\xf6ln\nAnna,Bonn\n";
-    let imported = import("a.csv", bytes, "--header --key name").expect("it can be read");
-    let warnings = imported.end.warnings.sentences();
-    assert!(warnings[0].starts_with("warning: 1 key is not UTF-8 (first: line 2"), "{warnings:?}");
+    check_refused("a.csv", bytes, "--header --key name", "line 2: it has a key that is not UTF-8");
     let options = "--header --key name --encoding latin1";
     let imported = import("a.csv", bytes, options).expect("it can be read");
     assert_eq!(imported.keys(), ["Zoë", "Anna"]);
     assert!(imported.end.warnings.sentences().is_empty());
+    let imported = import("a.csv", b"1,K\xf6ln\n", "--key 1").expect("the key is ASCII");
+    assert_eq!(imported.rows[0].1[0].bytes[..], b"1,K\xf6ln"[..]);
+    assert!(imported.end.warnings.sentences()[0].starts_with("warning: 1 line is not UTF-8"));
 }
 
 #[test]
-fn packed_files_are_unpacked_and_workbooks_are_refused() {
+fn packed_files_are_unpacked() {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(b"1001,Zoe\n1002,Anna\n").expect("memory");
     let packed = encoder.finish().expect("memory");
     let imported = import("people.csv.gz", &packed, "--key 1").expect("it can be read");
     assert_eq!(imported.keys(), BOTH);
     assert_eq!(imported.left_out, ["the packing by gzip"]);
-    let book = b"PK\x03\x04\x14\0\0\0\x08\0[Content_Types].xml";
-    check_refused("a.xlsx", book, "--key 1", "an Excel workbook: save it as 'CSV UTF-8'");
 }
 
 #[test]
-fn binary_files_are_refused_without_an_explicit_format() {
-    let image = b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\0\x01\x02\x03\x04\n";
-    let numbers: Vec<u8> = (5..2_000_u16).flat_map(u16::to_le_bytes).collect();
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(image).expect("memory");
-    let packed = encoder.finish().expect("memory");
-    for (name, bytes, what) in [
-        ("a.png", &image[..], "a.png: it is a PNG image and has no lines of text"),
-        ("a.csv", image, "`quoit put t KEY --file a.csv`"),
-        ("a.jsonl", image, "it is a PNG image"),
-        ("-", image, "`quoit put t KEY --file FILE`"),
-        ("a.gz", &packed, "it is a PNG image"),
-        ("a.bin", &numbers, "it is a binary file"),
-    ] {
-        check_refused(name, bytes, "--key 1", what);
+fn the_first_record_of_a_binary_file_is_malformed() {
+    let book = b"PK\x03\x04\x14\0\0\0\x08\0[Content_Types].xml";
+    let archive = [&b"people.csv"[..], &[0; 502], b"1,a\n2,b\n"].concat();
+    for options in ["--key 1", "--header --key id"] {
+        check_refused("a.xlsx", book, options, "has NUL bytes, as archives, workbooks");
+        check_refused("a.tar", &archive, options, "has NUL bytes");
     }
-    check_refused("a.png", image, "--key 1", "use --format csv; nothing was imported");
-    let lines = b"\x01\x02,\x03\n\x04\x05,\x06\n";
-    check_refused("a.bin", lines, "--key 1", "it is a binary file");
-    let imported = import("a.bin", lines, "--key 1 --format csv").expect("its format is said");
-    assert_eq!(imported.values(), ["\x01\x02,\x03", "\x04\x05,\x06"]);
+    check_refused("a.png", b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\n", "--key 1", "line 1: ");
+    let imported =
+        import("a.bin", b"\x01\x02,\0\n", "--key 1 --allow odd-text").expect("it is allowed");
+    assert_eq!(imported.values(), ["\x01\x02,\0"]);
+}
+
+#[test]
+fn a_first_line_that_may_be_a_header_needs_an_answer() {
+    for (text, line) in [
+        ("fruit,colour\napple,red\n", 1),
+        ("email\nann@example.org\n", 1),
+        ("col1,col2\na,b\n", 1),
+        ("name,2024,sum\nAnn,3,4\nBen,5,6\n", 1),
+        ("id,name,\na,x,\nb,y,\n", 1),
+        (",id,name\n0,a,x\n1,b,y\n", 1),
+        ("country,2023,2024\nDE,1,2\nFR,3,4\n", 1),
+        ("sku,address1\nab,1 Main St\ncd,2 Main St\n", 1),
+        ("sep=;\r\nid;name\r\n1;Zoe\r\n", 2),
+        ("Report,,\n,,\nid,name,city\n1,Zoe,Bonn\n", 3),
+    ] {
+        let why = format!("line {line} may have the names of the columns: use --header");
+        check_refused("a.csv", text.as_bytes(), "--key 1", &why);
+    }
+    check_keys("a.csv", "apple,red\npear,green\n", "--key 1 --no-header", &["apple", "pear"]);
+    for text in ["k1,v1\nk2,v2\n", "ann,3\nben,4\n", "ann,a@example.org\n", "k1\n"] {
+        assert!(import("a.csv", text.as_bytes(), "--key 1").is_ok(), "{text}");
+    }
+}
+
+#[test]
+fn the_advice_about_a_header_leaves_it_out() {
+    let text = "Report 2026;;\n;;\nid;name;n\n1001;a;3\n1002;b;4\n";
+    for options in ["--key 1", "--key 1 --header"] {
+        check_refused("a.csv", text.as_bytes(), options, "use --header --skip-lines 2 if");
+    }
+    check_keys("a.csv", text, "--key 1 --header --skip-lines 2", &BOTH);
+    let text = "ID,Full name\n1001,x\n1002,y\n";
+    check_refused("a.csv", text.as_bytes(), "--columns id,name --key id", "use --skip-lines 1 if");
+    check_keys("a.csv", text, "--columns id,name --key id --skip-lines 1", &BOTH);
+}
+
+#[test]
+fn rows_may_end_with_a_delimiter_if_all_of_them_do() {
+    check_keys("a.csv", "id,name\n1001,x,\n1002,y,\n", "--header --key id", &BOTH);
+    let shifted = b"name,id,note\nAnn,1001,\nLee, Bob,1002,\n";
+    check_refused("a.csv", shifted, "--header --key id", "line 3: it has another number");
+}
+
+#[test]
+fn titles_totals_and_further_headers_are_no_rows() {
+    for (text, options, why) in [
+        ("Report 7\n1,a\n2,b\n3,c\n", "--key 1", "line 1: it has another number of columns"),
+        ("id,sum\n1,5\n2,6\nTotal,11\n", "--header --key id", "line 4: it has a word as its key"),
+        (
+            "id,n\nann,5\n\u{feff}ID,N\n",
+            "--header --key id",
+            "line 3: it has the names of the columns",
+        ),
+        ("Report\nMay\n1;a\n2;b\n3;c\n", "--key 1 --no-header", "line 1: it has another number"),
+        ("A1,5\nA2,6\nTotal,11\n", "--key 1", "line 3: it has a word as its key"),
+        ("1,5\n2,6\nTotal 2026,11\n", "--key 1", "line 3: it has a word as its key"),
+        ("id,n\n--,----\n1,5\n", "--header --key id", "line 2: it has only dashes"),
+        (
+            " id | n\n----+---\n 1 | a\n(1 row)\n",
+            "--header --key id --trim",
+            "line 2: it has only dashes",
+        ),
+    ] {
+        check_refused("a.csv", text.as_bytes(), options, why);
+    }
+    check_keys("a.csv", "8,x\n9,x\nA,x\nBED,x\n", "--key 1", &["8", "9", "A", "BED"]);
+}
+
+#[test]
+fn keys_that_a_spreadsheet_has_damaged_are_stored_only_if_that_is_allowed() {
+    for key in ["1.23457E+12", "1.23457e+12", "#N/A", "1001.0", "1.001"] {
+        let text = format!("id,day\n{key},1\n");
+        for keys in ["--key id", "--key day --sort id"] {
+            check_refused(
+                "a.csv",
+                text.as_bytes(),
+                &format!("--header {keys}"),
+                "--allow odd-text",
+            );
+        }
+        let imported = check_keys("a.csv", &text, "--header --key id --allow odd-text", &[key]);
+        assert_eq!(imported.end.warnings.json()[0]["count"], 1);
+        check_keys("a.jsonl", &format!(r#"{{"id":"{key}"}}"#), "--key id", &[key]);
+    }
+}
+
+#[test]
+fn backslashes_matter_only_in_keys_and_for_the_ends_of_fields() {
+    let text = "bio,id\n\"says \\\"hi\\\", then\nleaves\",1001\na\\\\,1002\n";
+    let imported = check_keys("a.csv", text, "--header --key id", &BOTH);
+    assert!(imported.notes[0].contains("read as escapes"), "{:?}", imported.notes);
+    assert_eq!(imported.values()[1], "a\\\\,1002");
+    check_keys("a.csv", "1001,a\\\\b\n1002,C:\\temp\\\n", "--key 1", &BOTH);
+    check_refused("a.csv", b"1,a\\\\b\n", "--key 2", "say with --escapes");
+    check_refused("a.csv", b"n,id\na\\,b,1\n", "--header --key id", "say with --escapes");
+    check_keys("a.csv", "1,a\\\\b\n", "--key 2 --escapes none", &["a\\\\b"]);
+    check_keys("a.csv", "1,a\\\\b\n", "--key 2 --escapes backslash", &["a\\b"]);
+    check_refused("a.csv", b"1,\"a\"b\n", "--key 2", "text follows a closing quote");
 }
 
 #[test]
@@ -248,11 +362,14 @@ fn blank_lines_are_skipped() {
 }
 
 #[test]
-fn spaces_around_keys_get_a_warning_or_are_removed() {
+fn spaces_around_keys_are_refused_or_removed() {
     let text = "id,name\n1001,Zoe\n 1002,Anna\n1003 ,Bob\n";
-    let imported = check_keys("a.csv", text, "--header --key id", &["1001", " 1002", "1003 "]);
-    let warnings = imported.end.warnings.sentences();
-    assert!(warnings[0].contains("2 keys have spaces around them (first: line 3"), "{warnings:?}");
+    check_refused(
+        "a.csv",
+        text.as_bytes(),
+        "--header --key id",
+        "line 3: it has spaces around its key",
+    );
     let imported = check_keys("a.csv", text, "--header --key id --trim", &["1001", "1002", "1003"]);
     assert_eq!(imported.values()[1], " 1002,Anna");
     check_refused("a.csv", b"1001,Zoe\n \" \",Anna\n", "--key 1 --trim", "its key is empty");
@@ -268,16 +385,6 @@ fn the_first_value_has_no_byte_order_mark() {
     assert_eq!(imported.values()[0], "1001,Zoe\r");
     let quoted = "\u{feff}\"Order\nnumber\",Customer\n1001,Ann\n1002,Bob\n";
     check_keys("a.csv", quoted, "--header --key 1", &BOTH);
-}
-
-#[test]
-fn a_repeated_key_gets_a_warning() {
-    let text = "id,name\n1001,Zoe\n1001,Anna\n1002,Bob\n";
-    let imported = check_keys("a.csv", text, "--header --key id", &["1001", "1001", "1002"]);
-    assert_eq!(
-        imported.end.warnings.sentences(),
-        ["warning: 1 line replaced an earlier one with its key (first: line 3, 1001)"]
-    );
 }
 
 #[test]
@@ -332,14 +439,18 @@ fn lines_are_skipped_before_the_format_is_determined_and_still_counted() {
 }
 
 #[test]
-fn rows_with_another_number_of_columns_get_a_warning() {
-    let text = "name,id\nZoe,1001\nLee, Bob,1002\n";
-    let imported = check_keys("a.csv", text, "--header --key id", &["1001", " Bob"]);
-    let warnings = imported.end.warnings.sentences();
-    assert!(
-        warnings[0].starts_with("warning: 1 line has another number of columns"),
-        "{warnings:?}"
-    );
+fn rows_with_another_number_of_columns_are_stored_only_if_that_is_allowed() {
+    for row in ["Lee,Bob,1002", "Lee,1002,", "1002"] {
+        let text = format!("name,id\nZoe,1001\n{row}\n");
+        check_refused(
+            "a.csv",
+            text.as_bytes(),
+            "--header --key 1",
+            "line 3: it has another number",
+        );
+        let imported = import("a.csv", text.as_bytes(), "--header --key 1 --allow uneven-columns");
+        assert_eq!(imported.expect("it is allowed").values()[1], row);
+    }
 }
 
 #[test]
@@ -369,8 +480,8 @@ fn exported_items_are_restored_and_other_json_is_stored_unchanged() {
 fn the_format_comes_from_the_option_or_the_name_or_the_content() {
     check_keys("a.jsonl", "{\"1\":\"x\"}", "--key 1", &["x"]);
     check_keys("a.NDJSON", "{\"1\":\"x\"}", "--key 1", &["x"]);
-    check_keys("a.jsonl", "x,y", "--key 1 --format csv", &["x"]);
-    check_keys("-", "x,y", "--key 1", &["x"]);
+    check_keys("a.jsonl", "x,7", "--key 1 --format csv", &["x"]);
+    check_keys("-", "x,7", "--key 1", &["x"]);
     check_keys("-", "{\"1\":\"x\"}", "--key 1", &["x"]);
     check_keys("-", "{\"1\":\"x\"}", "--key 1 --format jsonl", &["x"]);
     check_keys("-", "{\"1\":\"x\"}\ta", "--key 2 --delimiter tab", &["a"]);

@@ -1,6 +1,6 @@
 //! Writes the rows of an import, a limited number at the same time, and counts the results.
 //!
-//! Rows with the same key are written one after the other, so that the last one in the file stays. All writes
+//! Rows with the same key are written one after the other, so that the last one in the file stays if the user allows such rows. All writes
 //! are marked idempotent, so the library repeats a write if its outcome is unknown.
 
 use std::collections::HashSet;
@@ -9,6 +9,7 @@ use std::io;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use quoit_admin::Notation;
 use quoit_client::{FailureCode, Key, ReadError, WriteError};
 use tokio::sync::mpsc;
 
@@ -16,6 +17,8 @@ use super::arguments::OnError;
 use super::destination::Destination;
 use super::malformed::Malformed;
 use super::reader::{FileEnd, FromReader, Row};
+use super::repeats::{KEYS_REMEMBERED_MAX, Repeats};
+use super::warnings::{Doubt, Warning, Warnings};
 use crate::failure::CommandError;
 use crate::progress::Progress;
 
@@ -87,6 +90,14 @@ pub(crate) struct Writer<D> {
     pub(super) lead_ms: u64,
     /// The name of the present file, if the import has several.
     pub(crate) file_name: Option<String>,
+    /// The kinds of doubtful rows that are stored.
+    pub(super) allowed: Vec<Doubt>,
+    /// How keys are shown.
+    pub(super) notation: Notation,
+    /// The keys of all files of the import.
+    pub(super) repeats: Repeats,
+    /// The rows that have replaced others.
+    repeated: Warnings,
     /// The line of the last row of the present file.
     last_line: u64,
     /// The counts so far.
@@ -106,6 +117,10 @@ impl<D: Destination> Writer<D> {
             is_staged: false,
             lead_ms: 0,
             file_name: None,
+            allowed: Vec::new(),
+            notation: Notation::default(),
+            repeats: Repeats::new(KEYS_REMEMBERED_MAX),
+            repeated: Warnings::default(),
             last_line: 0,
             tally: Tally::default(),
         }
@@ -136,6 +151,27 @@ impl<D: Destination> Writer<D> {
                 )))
             }
         }
+    }
+
+    /// Ends an import whose files have been written: looks for repeated keys among those that were too many to remember.
+    pub(super) fn conclude(&mut self, mut end: FileEnd) -> Result<FileEnd, CommandError> {
+        let mut first = Ok(());
+        let finished = std::mem::replace(&mut self.repeats, Repeats::new(0)).finish(|key, line| {
+            if first.is_ok() {
+                first = self.judge_repetition(&key, line).map_err(|why| (line, why));
+            }
+        });
+        finished.map_err(|error| unsorted(&error))?;
+        first.map_err(|(line, why)| {
+            CommandError::BadInput(format!("line {line} has replaced another one, because {why}"))
+        })?;
+        end.warnings.extend(std::mem::take(&mut self.repeated));
+        Ok(end)
+    }
+
+    fn judge_repetition(&mut self, key: &Key, line: u64) -> Result<(), Malformed> {
+        let shown = self.notation.written_key(key).partition;
+        self.repeated.judge(Warning::Repeated, &self.allowed, line, &shown)
     }
 
     async fn write_all(
@@ -189,7 +225,16 @@ impl<D: Destination> Writer<D> {
     async fn start_write(&mut self, row: Row, progress: &mut Progress) -> Result<(), StopReason> {
         self.tally.lines += 1;
         self.last_line = row.line;
+        let is_repeated = match &row.item {
+            Ok((key, _)) => {
+                self.repeats.add(key, row.line).map_err(|it| StopReason::Failed(unsorted(&it)))?
+            }
+            Err(_) => false,
+        };
         let item = row.item.and_then(|(key, mut values)| {
+            if is_repeated {
+                self.judge_repetition(&key, row.line)?;
+            }
             values.retain(|value| !value.has_expired(self.lead_ms));
             match values.len() {
                 0 | 1 => Ok((key, values)),
@@ -297,6 +342,12 @@ impl<D: Destination> Writer<D> {
             }
         }
     }
+}
+
+fn unsorted(error: &io::Error) -> CommandError {
+    CommandError::NotDone(format!(
+        "the search for repeated keys cannot use its temporary files: {error}; see TMPDIR"
+    ))
 }
 
 /// Whether the content of the file is wrong, so that reading it again would fail again.

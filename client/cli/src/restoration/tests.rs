@@ -22,6 +22,8 @@ struct Memory {
     repeats_first: bool,
     /// The number of siblings from which writes are refused that add one.
     siblings_max: Option<usize>,
+    /// Whether the table is overloaded, for each of the next writes, from the last one to the first.
+    overloads: Mutex<Vec<bool>>,
 }
 
 impl Target for Memory {
@@ -47,6 +49,10 @@ impl Target for Memory {
         if self.knows_only_ttl && matches!(value.expiry, Expiry::Never | Expiry::AtMs(_)) {
             *self.refusals.lock().unwrap() += 1;
             let (code, message) = (FailureCode::Protocol, "too old".to_owned());
+            return Err(WriteError::Refused { code, message, trail: Trail::default() });
+        }
+        if self.overloads.lock().unwrap().pop() == Some(true) {
+            let (code, message) = (FailureCode::Overloaded, "try again later".to_owned());
             return Err(WriteError::Refused { code, message, trail: Trail::default() });
         }
         let mut stated = self.stated.lock().unwrap();
@@ -186,4 +192,17 @@ fn a_clock_that_is_ahead_of_the_nodes_shortens_no_life() {
     assert!(replace(&nodes, &memory, &[value("a", Expiry::AtMs(now_ms() - 3_600_000))]));
     let stated = memory.stated.lock().unwrap();
     assert!(matches!(stated[..], [Expiry::AfterMs(3_000_000..=3_600_000)]), "{stated:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_table_is_waited_for_and_gets_each_sibling_once() {
+    let (key, values) = (Key { partition: "k".into(), sort: Bytes::new() }, ["a", "b"]);
+    let values = values.map(|bytes| value(bytes, Expiry::Never));
+    for (count, is_done) in [(50, true), (1_000, false)] {
+        let overloads = [vec![true; count], vec![false]].concat().into();
+        let memory = Memory { overloads, ..Memory::default() };
+        let replaced = KnownNodes::default().replace_patiently(&memory, &key, &values, false).await;
+        assert_eq!(replaced.is_ok(), is_done);
+        assert_eq!(held(&memory) == [found("a", None), found("b", None)], is_done);
+    }
 }

@@ -74,7 +74,9 @@ async fn all_segments_together_keep_to_the_rate() {
     let began = Instant::now();
     pair.converges("--segments 2 --rate 2").await;
     assert!(began.elapsed() > Duration::from_secs(59));
-    let counts: Vec<u64> = pair.reports.progress.borrow().iter().map(|it| it.scanned).collect();
+    let reports = pair.reports.progress.take().into_iter();
+    let counts =
+        Vec::from_iter(reports.filter(|it| it.phase == Phase::Copying).map(|it| it.scanned));
     // There is a report each second.
     assert!(counts.windows(11).all(|window| window[10] - window[0] <= 22), "{counts:?}");
     assert!(counts.windows(11).any(|window| window[10] - window[0] >= 18), "{counts:?}");
@@ -86,7 +88,9 @@ async fn a_copy_continues_at_its_cursors_with_its_number_of_segments() {
     pair.source.before("Scan", 17, |_| Some(Fault::Kill));
     assert_eq!(pair.run("--segments 2").await, None);
     pair.source.world().calls.clear();
-    pair.converges("--segments 5").await;
+    pair.source.before("GetRecords", 100, |_| Some(Fault::Kill));
+    assert_eq!(pair.run("--segments 5").await, None);
+    assert_eq!(pair.target.world().items, pair.source.world().items);
     let scans = pair.source.world().inputs("Scan");
     assert!(scans.iter().all(|it| it["TotalSegments"] == 2 && it["ExclusiveStartKey"].is_object()));
     assert_eq!(pair.progress().scanned, 300);

@@ -14,7 +14,8 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 use tokio_rustls::TlsAcceptor;
 
@@ -27,17 +28,10 @@ type Seen = Rc<RefCell<BTreeSet<String>>>;
 async fn each_host_gets_only_its_calls_with_the_credentials_of_its_side() {
     let Pair { source, target, reports, folder } = Pair::new(3);
     let (source, target) = (Rc::new(source), Rc::new(target));
-    let issued = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
-    let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let tls =
-        tls.unwrap().with_no_client_auth().with_single_cert(vec![issued.cert.der().clone()], key);
-    let tls = TlsAcceptor::from(Arc::new(tls.unwrap()));
-
+    let (tls, authority) = tls();
     let home = folder.path().display().to_string();
     fs::create_dir(format!("{home}/.aws")).unwrap();
-    fs::write(format!("{home}/authority"), issued.cert.pem()).unwrap();
+    fs::write(format!("{home}/authority"), authority).unwrap();
     let config = "[profile other]\nregion = wrong\n[profile  old] # ours\ns3 =\n  region = wrong\nregion=eu-west-1\n  region = wrong\n";
     fs::write(format!("{home}/.aws/config"), config).unwrap();
     let keys = "[old]\r\n; a comment\r\nAWS_ACCESS_KEY_ID = ann\r\naws_secret_access_key = a\r\naws_session_token = t1==\r\n";
@@ -74,11 +68,55 @@ async fn each_host_gets_only_its_calls_with_the_credentials_of_its_side() {
 }
 
 #[tokio::test]
+async fn credentials_are_renewed_and_calls_pass_the_proxy() {
+    let Pair { source, target, reports, folder } = Pair::new(3);
+    let (source, target) = (Rc::new(source), Rc::new(target));
+    let (home, (tls, authority)) = (folder.path().display().to_string(), tls());
+    fs::write(format!("{home}/authority"), authority).unwrap();
+    // Each call prints another key. The source's keys have expired at once, and the target's name no end. The third call fails.
+    let script = r#"echo >> "$0.$1"; [ "$(wc -l < "$0.$1")" != 3 ] && printf '{"Version": 1, "AccessKeyId": "%s%s", "SecretAccessKey": "s", "SessionToken": "t" %s}' \
+        "$1" "$(wc -l < "$0.$1")" "$2""#;
+    fs::write(format!("{home}/keys"), script).unwrap();
+    let end = r#"', "Expiration": "2020-01-01T02:00:00+02:00"'"#;
+    let config = format!(
+        "[profile old]\ncredential_process = sh {home}/keys ann {end}\n[profile new]\ncredential_process = sh {home}/keys bob"
+    );
+    fs::write(format!("{home}/config"), config).unwrap();
+    target.before("BatchWriteItem", 1, |_| Some(Fault::Refusal("ExpiredTokenException")));
+    let run = async {
+        let ((from, at_from), (to, at_to)) =
+            (listen(&source, &tls).await, listen(&target, &tls).await);
+        let (proxy, at_proxy) = proxy().await;
+        let variables = |name: &str| match name {
+            "AWS_CA_BUNDLE" => Some(format!("{home}/authority")),
+            "AWS_CONFIG_FILE" => Some(format!("{home}/config")),
+            "https_proxy" => Some(format!("http://me:secret@{proxy}")),
+            _ => None,
+        };
+        let arguments = arguments(&format!(
+            "--from {from} --from-profile old --to {to} --to-profile new --state {home}/state --until-caught-up --settle 2"
+        ));
+        assert_eq!(quoit_mirror::execute(&arguments, LIMIT, &variables, &reports).await, Ok(()));
+        let has = |seen: &Seen, text: &str| seen.borrow().iter().any(|it| it.contains(text));
+        assert!(has(&at_from, " ann1 ") && has(&at_from, " ann2 "), "{at_from:?}");
+        assert!(has(&at_to, " bob2 ") && !has(&at_to, " bob3 "), "{at_to:?}");
+        for url in [from, to] {
+            assert!(has(&at_proxy, &url.replace("https://", "CONNECT ")), "{at_proxy:?}");
+        }
+        assert!(has(&at_proxy, "Basic bWU6c2VjcmV0"), "{at_proxy:?}");
+    };
+    LocalSet::new().run_until(run).await;
+    assert_eq!(target.world().items, source.world().items);
+    assert!(reports.progress.borrow().last().unwrap().consumers_begin_s.is_some());
+}
+
+#[tokio::test]
 async fn unusable_urls_and_credentials_are_refused_before_any_call() {
     let folder = TempDir::new().unwrap();
     let config = folder.path().join("config");
     let role = "[profile role]\nrole_arn = x\naws_access_key_id = a\naws_secret_access_key = b";
-    fs::write(&config, role).unwrap();
+    let processes = "[profile fails]\ncredential_process = exit 7\n[profile prints]\ncredential_process = echo me:secret";
+    fs::write(&config, format!("{role}\n{processes}")).unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let host = listener.local_addr().unwrap().to_string();
     let variables = |name: &str| match name {
@@ -92,6 +130,11 @@ async fn unusable_urls_and_credentials_are_refused_before_any_call() {
         ("--from http://HOST --from-streams HOST", "--from-streams: it is no URL"),
         ("--from http://HOST --from-profile absent", "the profile absent is missing"),
         ("--from http://HOST --from-profile role", "no access key of its own"),
+        (
+            "--from http://HOST --from-profile fails",
+            "the profile fails has failed (exit status: 7)",
+        ),
+        ("--from http://HOST --from-profile prints", "has not printed JSON"),
         ("--from http://HOST", "set both TO_AWS_ACCESS_KEY_ID and"),
     ] {
         let arguments =
@@ -136,6 +179,42 @@ fn a_command_line_needs_both_endpoints_and_a_plain_name() {
     ] {
         assert!(!parses(wrong), "{wrong}");
     }
+}
+
+/// The TLS of a server on loopback, and its certificate.
+fn tls() -> (TlsAcceptor, String) {
+    let issued =
+        rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("TLS works");
+    let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let tls = tls
+        .expect("TLS works")
+        .with_no_client_auth()
+        .with_single_cert(vec![issued.cert.der().clone()], key);
+    let tls = TlsAcceptor::from(Arc::new(tls.expect("TLS works")));
+    (tls, issued.cert.pem())
+}
+
+/// A proxy on a port of its own. Returns its address, and the heads of its requests.
+async fn proxy() -> (String, Seen) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let (address, seen) = (listener.local_addr().expect("an address").to_string(), Seen::default());
+    let noted = seen.clone();
+    spawn_local(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut head = String::new();
+            while !head.ends_with("\r\n\r\n") {
+                head.push(client.read_u8().await.expect("a head").into());
+            }
+            let host = head.split(' ').nth(1).expect("a host");
+            let mut server = TcpStream::connect(host).await.expect("it listens");
+            noted.borrow_mut().insert(head);
+            client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.expect("it reads");
+            spawn_local(async move { copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    (address, seen)
 }
 
 /// Serves HTTPS on a port of its own, and returns the URL.

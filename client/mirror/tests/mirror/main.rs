@@ -4,6 +4,7 @@ mod copies;
 mod http;
 mod kills;
 mod parsers;
+mod proofs;
 mod refusals;
 mod server;
 mod streams;
@@ -91,6 +92,10 @@ impl Pair {
             Some(Err(CommandError::BadInput(text))) => assert!(text.contains(because), "{text}"),
             other => panic!("{other:?} instead of {because:?}"),
         }
+    }
+
+    fn has_noted(&self, text: &str) -> bool {
+        self.reports.notes.borrow().iter().any(|note| note.contains(text))
     }
 
     fn progress(&self) -> Progress {

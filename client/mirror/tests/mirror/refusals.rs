@@ -30,7 +30,7 @@ async fn an_item_that_the_target_refuses_is_named_in_the_copy_and_in_the_stream(
     let pair = Pair::new(30);
     for id in ["old", "new"] {
         pair.source.world().put(item(id, 1));
-        pair.target.world().unfit = Some(id.to_owned());
+        pair.target.world().unfit = Some(item(id, 1));
         pair.is_refused("", &format!(r#"the item has the key {{"id":{{"S":"{id}"}}}}"#)).await;
         pair.target.world().unfit = None;
         pair.converges("").await;
@@ -41,8 +41,9 @@ async fn an_item_that_the_target_refuses_is_named_in_the_copy_and_in_the_stream(
 async fn a_mirror_that_continues_says_that_it_does_not_copy_again() {
     let pair = Pair::new(3);
     pair.converges("").await;
-    pair.converges("--overwrite").await;
-    assert!(pair.reports.notes.borrow().last().unwrap().contains("begins no new copy"));
+    pair.source.before("GetRecords", 1, |_| Some(Fault::Kill));
+    assert_eq!(pair.run("--overwrite").await, None);
+    assert!(pair.has_noted("begins no new copy"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -153,6 +153,10 @@ fn execute(world: &mut World, operation: &str, input: &Value) -> Reply {
             world.expiry_attribute = attribute.map(str::to_owned);
             Ok(json!({}))
         }
+        "UpdateTimeToLive" if input["TimeToLiveSpecification"]["Enabled"] == false => {
+            world.expiry_attribute = None;
+            Ok(json!({}))
+        }
         "UpdateTable" | "UpdateTimeToLive" => Err("ValidationException"),
         "DescribeTimeToLive" => Ok(json!({ "TimeToLiveDescription": {
             "TimeToLiveStatus": if world.expiry_attribute.is_some() { "ENABLED" } else { "DISABLED" },
@@ -207,7 +211,7 @@ fn batch_write(world: &mut World, writes: &[Value]) -> Reply {
     let keys = writes
         .iter()
         .map(|it| it.pointer("/PutRequest/Item").unwrap_or(&it["DeleteRequest"]["Key"]));
-    if keys.clone().any(|key| Some(id_of(key)) == world.unfit) {
+    if keys.clone().any(|key| Some(key) == world.unfit.as_ref()) {
         return Err("ValidationException");
     }
     let (done, left) = writes.split_at(capacity(world, keys, 25)?);
@@ -243,7 +247,8 @@ fn describe_stream(world: &mut World, input: &Value) -> Value {
     };
     let end = input.get("ExclusiveStartShardId").map_or(world.shards.len(), shard_index);
     let listed = world.shards[..end].iter().enumerate().rev().filter(|(_, it)| !it.is_unlisted);
-    let shards = listed.take(PAGE_SHARDS_MAX).map(|(index, shard)| {
+    let count = world.page_shards.unwrap_or(PAGE_SHARDS_MAX);
+    let shards = listed.take(count).map(|(index, shard)| {
         json!({
             "ShardId": shard_id(index),
             "ParentShardId": shard.parent.map(shard_id),
@@ -254,7 +259,7 @@ fn describe_stream(world: &mut World, input: &Value) -> Value {
         })
     });
     let shards: Vec<_> = shards.collect();
-    let last = shards.get(PAGE_SHARDS_MAX - 1).map(|shard| &shard["ShardId"]);
+    let last = shards.get(count - 1).map(|shard| &shard["ShardId"]);
     json!({ "StreamDescription": { "StreamStatus": status, "LastEvaluatedShardId": last, "Shards": shards } })
 }
 

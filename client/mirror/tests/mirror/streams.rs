@@ -117,8 +117,6 @@ async fn the_last_record_of_a_key_in_a_page_counts_in_every_view() {
             world.put(item("twice", 2));
         }
         pair.converges("").await;
-        let reads_items = !pair.source.world().inputs("BatchGetItem").is_empty();
-        assert_eq!(reads_items, !view.starts_with("NEW"), "{view}");
     }
 }
 

@@ -29,8 +29,10 @@ pub(crate) struct World {
     pub(crate) iterator_epoch: u32,
     /// Maximum number of keys or writes of a batch that are processed.
     pub(crate) batch_capacity: Option<usize>,
-    /// The `id` of an item that does not fit the table.
-    pub(crate) unfit: Option<String>,
+    /// An item that does not fit the table.
+    pub(crate) unfit: Option<Value>,
+    /// Number of shards in a page of their list, if it is not the usual small one.
+    pub(crate) page_shards: Option<usize>,
     /// The operations that were carried out, with their inputs.
     pub(crate) calls: Vec<(String, Value)>,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quoit_client::tracking::{Awaited, TrackingChange};
+use quoit_client::tracking::{Awaited, LaneCount, TrackingChange};
 use serde_json::json;
 
 use super::stream::lanes_for;
@@ -102,8 +102,9 @@ impl Change {
             return held_ms.map(|_| TrackingChange::DisableHistory);
         }
         let period_ms = self.period_ms.or(held_ms).unwrap_or(DAYS_MAX as u64 * DAY_MS);
-        // A later stream has a shard for each lane.
-        let lanes = Some(lanes_for(table.settings.write_units()));
+        // The lanes are also those of later indexes and streams, so they are no fewer than an index would fix.
+        let lanes = [lanes_for(table.settings.write_units()), LaneCount::DEFAULT];
+        let lanes = lanes.into_iter().max_by_key(|count| count.get());
         (held_ms != Some(period_ms)).then_some(TrackingChange::EnableHistory { period_ms, lanes })
     }
 }

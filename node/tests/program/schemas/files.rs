@@ -39,8 +39,11 @@ pub(super) fn check_round_trips(up: &Up, scratch: &Path) {
     );
     ends(up, "keys wrong", 2, "no table");
 
-    let said =
-        piped(up, "import - --table codes --create --key id:N --header", b"id,v\n7,a\n007,b\n");
+    let said = piped(
+        up,
+        "import - --table codes --create --key id:N --header --allow repeated-keys",
+        b"id,v\n7,a\n007,b\n",
+    );
     assert!(said.contains("line 3"), "the repeated key is named: {said}");
     piped(
         up,

@@ -5,6 +5,7 @@
 //! | `{"Item": ITEM}` | DynamoDB's export, `quoit export`, `aws dynamodb get-item` |
 //! | `ITEM` | `aws dynamodb scan`, in its list `Items`; `quoit export --format raw` |
 //! | `{"key": ..., "item": ITEM, "written_ms": ...}` | `quoit export --format jsonl`, `quoit scan --json` |
+//! | `{"PutRequest": {"Item": ITEM}}`, and an item with the types of Data Pipeline | see [`tools`] |
 //! | ordinary JSON, whose values have no types | other programs; read only with `--format jsonl` |
 
 use std::borrow::Cow;
@@ -16,7 +17,7 @@ use quoit_client::items::{AttributeValue, Item, ValueError};
 use serde_json::value::RawValue;
 
 use super::splitter::{Content, Splitter};
-use super::{INCREMENTAL, unfit};
+use super::{INCREMENTAL, tools, unfit};
 use crate::import::json::{NOT_UTF_8, syntax_error};
 use crate::import::malformed::Malformed;
 
@@ -46,12 +47,59 @@ pub(crate) fn item(
             return members(fields, 1, &mut left);
         }
         None if is_change(&fields) && !fields.contains_key(key) => return Err(unfit(INCREMENTAL)),
-        None => wrapped(&fields, key).unwrap_or(object),
+        None if fields.len() == 1 && fields.contains_key("DeleteRequest") => {
+            return Err(unfit("it is a DeleteRequest, and an import only stores items"));
+        }
+        None => match fields.get("PutRequest").filter(|_| fields.len() == 1) {
+            Some(request) => wrapped(&self::fields(request.get().as_bytes(), line)?, key),
+            None => wrapped(&fields, key),
+        }
+        .unwrap_or(object),
     };
-    read_item(typed).map_err(|error| match typed.len() == object.len() && has_no_types(&fields) {
+    // Readers of DynamoDB JSON skip members that they do not know, so the types of Data Pipeline only seem to be missing.
+    let read = read_item(typed)
+        .or_else(|error| read_item(tools::of_pipeline(typed).ok_or(error)?.as_bytes()));
+    read.map_err(|error| match typed.len() == object.len() && has_no_types(&fields) {
         true => unfit(format_args!("{error}; or import ordinary JSON with --format jsonl")),
         false => unfit(error),
     })
+}
+
+/// Items, each with its line.
+pub(crate) type Items = Vec<(u64, Result<Item, Malformed>)>;
+
+/// The content of an object.
+pub(crate) struct Found {
+    pub(crate) items: Items,
+    /// A sentence about what else the object has.
+    pub(crate) left_out: Option<String>,
+}
+
+/// Like [`item`], but the object may also be a batch or a model with the items of `table`.
+pub(crate) fn items(object: &[u8], line: u64, key: &str, dialect: Dialect, table: &str) -> Found {
+    let one = |item| Found { items: vec![(line, item)], left_out: None };
+    let itself = item(object, line, key, dialect);
+    let may_contain = itself.is_err() && dialect == Dialect::Typed;
+    let contained = match may_contain.then(|| tools::contained(object, table)).flatten() {
+        None => return one(itself),
+        Some(Err(why)) => return one(Err(why)),
+        Some(Ok(contained)) => contained,
+    };
+    let line_ends = Vec::from_iter(memchr::memchr_iter(b'\n', object));
+    let read = |inner: &str| {
+        let at = inner.as_ptr().addr() - object.as_ptr().addr();
+        let line = line + line_ends.partition_point(|end| *end < at) as u64;
+        (line, item(inner.as_bytes(), line, key, dialect))
+    };
+    Found { items: contained.objects.into_iter().map(read).collect(), left_out: contained.left_out }
+}
+
+/// Reads a value in ordinary JSON.
+pub(super) fn ordinary_value(json: &str) -> Result<AttributeValue, Malformed> {
+    let json: &RawValue = serde_json::from_str(json).map_err(|error| {
+        unfit(format_args!("the JSON is broken: {}", syntax_error(json, &error)))
+    })?;
+    value(json.get(), 1, &mut { ITEM_BYTES_MAX })
 }
 
 /// Whether a page of `aws dynamodb scan` or `query` says that further pages follow.
@@ -68,6 +116,8 @@ pub(crate) fn begins_with_item(sample: &[u8], key: &str) -> bool {
     let first = Splitter::new(1, true).take(sample).into_iter().next();
     let Some(Content::Object(object)) = first.map(|piece| piece.content) else { return false };
     fields(&object, 1).is_ok_and(|fields| is_change(&fields))
+        || (tools::contained(&object, "").is_some()
+            && fields(&object, 1).is_ok_and(|it| !it.contains_key(key)))
         || item(&object, 1, key, Dialect::Typed).is_ok_and(|item| !item.is_empty())
 }
 

@@ -1,84 +1,127 @@
-//! Makes an item of a row of CSV, as DynamoDB's import does: the header names the attributes, and an empty field is no
-//! attribute. Keys of the table and of its indexes have their types, and the expiry attribute is a number. All other
-//! attributes are strings, because nothing says whether 007 is a number.
+//! Makes an item of a row of CSV, as DynamoDB's import does: each column is an attribute, and an empty field is none. Keys of the
+//! table and of its indexes have their types, and the expiry attribute is a number. Other attributes are strings unless `--columns`
+//! names a type, because nothing says whether 007 is a number.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use quoit_admin::key_value;
-use quoit_client::items::Item;
+use quoit_client::items::{AttributeValue, Item};
 use quoit_client::tracking::Index;
 use quoit_client::{ItemRules, Key, SchemaKey, SchemaKeyType, TableSchema};
+use serde_json::Value;
 
-use super::unfit;
-use crate::import::columns::{KeyFinder, fields, without_line_end};
+use super::{objects, unfit};
+use crate::import::arguments::ImportArguments;
+use crate::import::columns::{Column, KeyFinder, without_line_end};
+use crate::import::header::ColumnType;
 use crate::import::json::NOT_UTF_8;
 use crate::import::malformed::Malformed;
+use crate::import::syntax::Syntax;
 use crate::restoration::StoredValue;
 
 /// The columns of a file, as attributes.
 pub(crate) struct CsvItems {
     schema: TableSchema,
     /// The attribute of each column; `None` for the keys of the table.
-    attributes: Vec<Option<SchemaKey>>,
-    /// Whether the header has a space after a delimiter, as in `id, name`.
+    attributes: Vec<Option<Attribute>>,
+    /// Whether the header has a space after a delimiter, or the first row after each, as in `id, name`.
     is_padded: bool,
     /// Whether spaces around attributes are removed.
     trims: bool,
-    delimiter: u8,
-    quoting: bool,
+    syntax: Syntax,
+}
+
+struct Attribute {
+    /// The name, and the type unless the user has given one.
+    implied: SchemaKey,
+    given: Option<ColumnType>,
 }
 
 impl CsvItems {
-    /// Reads the header. `finder` has the columns of the keys.
+    /// `names` are those of the columns. `finder` has the columns of the keys.
     pub(crate) fn new(
         schema: &TableSchema,
-        header: &[u8],
+        names: &[Vec<u8>],
         finder: &KeyFinder,
-        trims: bool,
+        arguments: &ImportArguments,
     ) -> Result<Self, Malformed> {
-        let &KeyFinder::Csv { delimiter, quoting, key, sort } = finder else {
-            unreachable!("only CSV has a header")
+        let &KeyFinder::Csv { syntax, key, sort } = finder else {
+            unreachable!("only CSV has columns")
         };
-        let mut names: BTreeSet<String> = schema.keys.iter().map(|key| key.name.clone()).collect();
+        let mut known: BTreeSet<String> = schema.keys.iter().map(|key| key.name.clone()).collect();
         let mut attributes = Vec::new();
-        for (column, name) in fields(without_line_end(header), delimiter, quoting).enumerate() {
-            let name = text(&name)?.trim();
+        for (column, name) in names.iter().enumerate() {
+            let name = text(name)?.trim();
             let is_key = column == key || Some(column) == sort;
-            if !is_key && !name.is_empty() && !names.insert(name.to_owned()) {
+            if !is_key && !name.is_empty() && !known.insert(name.to_owned()) {
                 return Err(unfit(format_args!("two columns have the name {name:?}: rename one")));
             }
-            attributes.push((!is_key).then(|| SchemaKey::new(name, type_of(name, schema))));
+            let implied = SchemaKey::new(name, type_of(name, schema));
+            attributes.push((!is_key).then_some(Attribute { implied, given: None }));
         }
-        let is_padded = header.windows(2).any(|pair| pair == [delimiter, b' ']);
-        Ok(Self { schema: schema.clone(), attributes, is_padded, trims, delimiter, quoting })
+        for named in &arguments.columns {
+            let name = &named.name;
+            let Some(column) = Column::named(name).index_by_name(names) else {
+                return Err(unfit(format_args!(
+                    "the header has no column {name:?}; to give the columns other names, use --skip-lines 1 in place of --header"
+                )));
+            };
+            let of_key = if column == key {
+                Some(&schema.keys.partition)
+            } else {
+                schema.keys.sort.as_ref()
+            };
+            match (&mut attributes[column], of_key) {
+                (Some(attribute), _) => attribute.given = named.kind,
+                (None, Some(key))
+                    if named.kind.is_some_and(|it| it.key_type() != Some(key.key_type)) =>
+                {
+                    return Err(unfit(format_args!(
+                        "the table has the key {key}: give {name:?} this type, or none"
+                    )));
+                }
+                (None, _) => {}
+            }
+        }
+        let is_padded = names.iter().skip(1).any(|name| name.starts_with(b" "));
+        Ok(Self {
+            schema: schema.clone(),
+            attributes,
+            is_padded,
+            trims: arguments.trim_all,
+            syntax,
+        })
+    }
+
+    /// Learns from the fields of the first rows.
+    pub(crate) fn beginning_with(mut self, rows: &[Vec<Cow<'_, [u8]>>]) -> Self {
+        let later_fields = rows.first().and_then(|row| row.get(1..)).unwrap_or_default();
+        self.is_padded |=
+            later_fields.len() > 1 && later_fields.iter().all(|it| it.starts_with(b" "));
+        self
     }
 
     /// Gives the columns that are keys of these indexes their types.
     pub(crate) fn type_index_keys(&mut self, indexes: &[Index]) {
         for key in indexes.iter().flat_map(|index| index.definition.attributes()) {
-            let columns = self.attributes.iter_mut().flatten();
+            let columns = self.attributes.iter_mut().flatten().map(|it| &mut it.implied);
             columns.filter(|it| it.name == key.name).for_each(|it| it.key_type = key.key_type);
         }
     }
 
-    /// Whether the partition key is a string.
-    pub(crate) fn has_text_key(&self) -> bool {
-        self.schema.keys.partition.key_type == SchemaKeyType::String
+    /// Whether the partition key is a string, and whether the sort key is.
+    pub(crate) fn are_keys_texts(&self) -> [bool; 2] {
+        let keys = [Some(&self.schema.keys.partition), self.schema.keys.sort.as_ref()];
+        keys.map(|key| key.is_some_and(|it| it.key_type == SchemaKeyType::String))
     }
 
-    /// Whether a string of the record's item begins with a space that seems to belong to the delimiter. The partition key
-    /// has a warning of its own.
-    pub(crate) fn keeps_padding(&self, sort: &[u8], record: &[u8]) -> bool {
-        if self.trims || !self.is_padded {
-            return false;
-        }
-        let keeps = |attribute: Option<&SchemaKey>, field: &[u8]| {
-            attribute.is_some_and(|it| it.key_type == SchemaKeyType::String)
-                && field.starts_with(b" ")
-        };
-        let fields = fields(without_line_end(record), self.delimiter, self.quoting);
-        keeps(self.schema.keys.sort.as_ref(), sort)
-            || self.attributes.iter().zip(fields).any(|(it, field)| keeps(it.as_ref(), &field))
+    /// Whether an attribute that is no key begins with a space that seems to belong to the delimiter.
+    pub(crate) fn keeps_padding(&self, record: &[u8]) -> bool {
+        let mut columns = self.attributes.iter().zip(self.syntax.fields(without_line_end(record)));
+        self.is_padded
+            && !self.trims
+            && columns.any(|(it, field)| it.is_some() && field.starts_with(b" "))
     }
 
     /// The item of a record. `key` has the texts of its key columns.
@@ -87,34 +130,68 @@ impl CsvItems {
         key: &Key,
         record: &[u8],
     ) -> Result<(Key, Vec<StoredValue>), Malformed> {
-        let typed = |attribute: &SchemaKey, field: &[u8]| {
+        let typed = |(attribute, field): (&SchemaKey, &[u8])| {
             Ok((
                 attribute.name.clone(),
                 key_value(attribute, text(field)?.as_bytes()).map_err(unfit)?,
             ))
         };
-        let keys = self.schema.keys.iter().zip([&key.partition, &key.sort]);
-        let mut item = keys
-            .map(|(attribute, field)| typed(attribute, field))
-            .collect::<Result<Vec<_>, Malformed>>()?;
-        let fields = fields(without_line_end(record), self.delimiter, self.quoting).enumerate();
-        for (column, field) in fields {
-            let field = if self.trims { text(&field)?.trim().as_bytes() } else { &field };
+        let keys = self.schema.keys.iter().zip([&key.partition[..], &key.sort]);
+        let mut item = keys.map(typed).collect::<Result<Vec<_>, Malformed>>()?;
+        for (column, field) in self.syntax.written_fields(without_line_end(record)).enumerate() {
+            let field = self.syntax.content(field)?;
+            let field = if self.trims { text(&field)?.trim() } else { text(&field)? };
             match self.attributes.get(column) {
                 _ if field.is_empty() => {}
                 Some(None) => {}
-                Some(Some(attribute)) if !attribute.name.is_empty() => {
-                    item.push(typed(attribute, field)?)
+                Some(Some(attribute)) if !attribute.implied.name.is_empty() => {
+                    item.push((attribute.implied.name.clone(), attribute.value(field)?));
                 }
                 _ => {
                     return Err(unfit(format_args!(
-                        "its column {} has no name in the header",
+                        "its column {} has no name: name all columns with --columns, and leave a header out with --skip-lines",
                         column + 1
                     )));
                 }
             }
         }
         super::stored(&item.into_iter().collect::<Item>(), &ItemRules::of(&self.schema))
+    }
+}
+
+impl Attribute {
+    fn value(&self, field: &str) -> Result<AttributeValue, Malformed> {
+        let name = &self.implied.name;
+        let of_key = |key: &SchemaKey| key_value(key, field.as_bytes()).map_err(unfit);
+        match self.given.map(|given| (given, given.key_type())) {
+            None => of_key(&self.implied),
+            Some((_, Some(key_type))) => of_key(&SchemaKey::new(name, key_type)),
+            Some((ColumnType::Bool, _)) => match field.to_ascii_lowercase().as_str() {
+                "true" | "t" | "1" => Ok(true.into()),
+                "false" | "f" | "0" => Ok(false.into()),
+                _ => Err(unfit(format_args!("its column {name:?} is neither true nor false"))),
+            },
+            Some(_) if is_dynamodb_json(field) => Err(unfit(format_args!(
+                "its column {name:?} names the types of its values, as DynamoDB JSON does: export the items as JSON, or give the column the type S"
+            ))),
+            Some(_) => objects::ordinary_value(field)
+                .map_err(|why| unfit(format_args!("in its column {name:?}, {why}"))),
+        }
+    }
+}
+
+/// Whether a text is a list or a map of values such as `{"S":"x"}`, as the console of AWS writes them into CSV.
+fn is_dynamodb_json(text: &str) -> bool {
+    const TYPES: [&str; 10] = ["S", "N", "B", "SS", "NS", "BS", "L", "M", "BOOL", "NULL"];
+    let is_typed = |value: &Value| {
+        value
+            .as_object()
+            .is_some_and(|it| it.len() == 1 && it.keys().all(|name| TYPES.contains(&name.as_str())))
+    };
+    match serde_json::from_str(text) {
+        Ok(Value::Array(list)) => !list.is_empty() && list.iter().all(is_typed),
+        Ok(Value::Object(map)) => !map.is_empty() && map.values().all(is_typed),
+        _ => false,
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::Parser;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use quoit_client::items::AttributeValue;
 use serde_json::{Value, json};
 
@@ -152,7 +153,7 @@ fn columns_are_strings_unless_the_schema_has_their_types() {
     let text = "ID;day;zip;until\r\na;01;007;99\r\nb;2;;\r\nc;x;;\r\nd;4;;;5\r\n";
     let first = r#"{"day":{"N":"1"},"id":{"S":"a"},"until":{"N":"99"},"zip":{"S":"007"}}"#;
     let second = r#"{"day":{"N":"2"},"id":{"S":"b"}}"#;
-    let expected = [first, second, "line 4: \"x\" is no value", "line 5: its column 5"];
+    let expected = [first, second, "line 4: \"x\" is no value", "line 5: it has another number"];
     let found =
         import(text, "--key id:S --sort day:N --ttl-attribute until --header").expect("it is read");
     assert!(
@@ -162,17 +163,110 @@ fn columns_are_strings_unless_the_schema_has_their_types() {
 }
 
 #[test]
-fn a_space_after_every_comma_gets_a_warning_or_is_removed() {
+fn a_space_after_every_comma_is_refused_or_removed() {
     let (text, options) =
         ("id, day, town, note\na, mon, Rome, \n", "--key id:S --sort day:S --header");
-    let warning = "1 item has attributes that begin with a space (first: line 2, a): --trim-all";
-    check(text, options, &[r#""note":{"S":" "},"town":{"S":" Rome"}"#, warning]);
-    check(text, &format!("{options} --trim"), &[r#"{"day":{"S":"mon"}"#, warning]);
+    check(text, options, &["spaces around its key"]);
+    check(text, &format!("{options} --trim"), &["begin with a space (a): --trim-all"]);
     let trimmed = r#"{"day":{"S":"mon"},"id":{"S":"a"},"town":{"S":"Rome"}}"#;
     check(text, &format!("{options} --trim-all"), &[trimmed]);
-    check("id, day\na, mon\n", options, &[r#"" mon""#, warning]);
     check("id, day\na, \"mon\"\n", options, &[r#""mon""#]);
-    check("id,day\na, mon\n", options, &[r#"" mon""#]);
+    check("id,town\na, Rome\n", "--key id:S --header", &[r#"" Rome""#]);
+}
+
+#[test]
+fn columns_get_names_and_types() {
+    let item = r#"{"id":{"N":"7"},"is":{"BOOL":true},"key":{"B":"/w=="},"tags":{"L":[{"N":"1"},{"S":"a"}]},"zip":{"S":"007"}}"#;
+    let row = "07,True,/w==,\"[1, \"\"a\"\"]\",007\n";
+    check(row, "--columns id:N,is:bool,key:B,tags:JSON,zip --key id", &[item]);
+    let text = format!("id,Is,key,tags,zip\n{row}");
+    check(
+        &text,
+        "--header --key id:N --columns is:BOOL,key:B,tags:JSON",
+        &[&item.replace(
+            r#""id":{"N":"7"},"is":{"BOOL":true}"#,
+            r#""Is":{"BOOL":true},"id":{"N":"7"}"#,
+        )],
+    );
+    check(&text, "--skip-lines 1 --key id:N --columns id,is:BOOL,key:B,tags:JSON,zip", &[item]);
+    for (text, options, why) in [
+        ("a,maybe\n", "--columns id:S,is:BOOL", "\"is\" is neither true nor false"),
+        ("a,\"1,5\"\n", "--columns id:S,n:N", "\"1,5\" is no value for n:N"),
+        ("a,{1}\n", "--columns id:S,set:JSON", "in its column \"set\", the JSON is broken"),
+        (r#"a,[{"S":"x"}]"#, "--columns id:S,list:JSON", "as DynamoDB JSON does"),
+        ("1.001;x\n", "--columns id:N,v --delimiter ;", "separators between its thousands"),
+        ("a, x, y\n", "--columns id:S,u,v", "--trim-all"),
+        ("a,1,2\n", "--columns id:S,n:N", "another number of columns"),
+        ("1.23457E+12\n", "--columns id:N", "a spreadsheet has changed"),
+        ("id\na\n", "--header --columns id:S,other:N", "the header has no column \"other\""),
+    ] {
+        check(text, &format!("{options} --key id"), &[why]);
+    }
+    check("a\n", "--columns id:N --key id:S", &["the table has the key id:S"]);
+}
+
+#[test]
+fn backslash_escapes_are_read_if_the_file_proves_them_and_are_otherwise_asked_for() {
+    const OPTIONS: &str = "--key id:S --header";
+    let bio = |text: &str| json!({ "bio": { "S": text }, "id": { "S": "a" } }).to_string();
+    for (field, meant) in [
+        (r#""says \"hi\", then leaves""#, r#"says "hi", then leaves"#),
+        (r#""say ""\""hi\""""""#, r#"say "\"hi\"""#),
+        (r#""C:\dir\""#, r"C:\dir\"),
+        (r"C:\temp\new", r"C:\temp\new"),
+        (r"\\server\share", r"\\server\share"),
+    ] {
+        check(&format!("id,bio,phone\r\na,{field},\r\n"), OPTIONS, &[&bio(meant)]);
+    }
+    for (text, meant) in [
+        ("id,bio\na,x\\\\y\n", "x\\y"),
+        ("id\tbio\na\tx\\ny\n", "x\ny"),
+        ("id,bio\na,x\\ny\\b\n", "x\ny\x08"),
+        ("id,bio\na,a 6\\\" nail\n", "a 6\" nail"),
+        ("id\tbio\tn\na\tx\t\\N\n", "x"),
+    ] {
+        check(text, OPTIONS, &["line 2: its backslashes may be escapes"]);
+        check(text, &format!("{OPTIONS} --escapes backslash"), &[&bio(meant)]);
+    }
+    check("id,bio\na,x\\\\y\n", &format!("{OPTIONS} --escapes none"), &[&bio(r"x\\y")]);
+    check(
+        "id,bio\na,x\\y\n",
+        &format!("{OPTIONS} --escapes backslash"),
+        &["before 'y' is no escape"],
+    );
+    // The first quote with a backslash lies beyond the lines that decide.
+    let rows = String::from_iter((0..200).map(|number| format!("k{number},x\n")));
+    let found = import(format!("id,bio\n{rows}a,6\\\" nail\n"), OPTIONS).expect("it is read");
+    assert!(found[200].contains("line 202: its backslashes may be escapes"), "{}", found[200]);
+}
+
+#[test]
+fn the_files_of_other_tools_of_aws_are_read() {
+    let put = |item| format!(r#"{{"PutRequest": {{"Item": {item}}}}}"#);
+    let batch = format!("[\n{},\n{}]", put(A), put(B));
+    let facets =
+        format!(r#""TableFacets": [{{"TableData": [{A}, {B}]}}, {{"FacetName": "none"}}]"#);
+    for text in [
+        format!(r#"{{"fruit": {batch}}}"#),
+        format!(r#"{{"Items": {batch}}}"#),
+        format!(r#"{{"RequestItems": {{"fruit": {batch}}}, "ReturnConsumedCapacity": "NONE"}}"#),
+        format!(
+            r#"{{"ModelName": "shop", "DataModel": [{{"TableName": "fruit", "TableData": [{A}], {facets}}}]}}"#
+        ),
+        format!("{A}\n{B}\n").replace('S', "s").replace('N', "n"),
+    ] {
+        check(&text, "--key id:S", &[A, B]);
+        check(&text, "--key id", &["such as id:S"]);
+    }
+    let two = |name: &str| format!(r#"{{"other": [{}], "{name}": {batch}}}"#, put(B));
+    check(&two("t"), "--key id:S", &[A, B, "other tables are left out: other"]);
+    check(&two("u"), "--key id:S", &["has the tables [other, u]: name one with --table"]);
+    let deletion = format!("{{\"t\": [{},\n{{\"DeleteRequest\": {{\"Key\": {B}}}}}]}}", put(A));
+    check(&deletion, "--key id:S", &[A, "line 2: it is a DeleteRequest"]);
+
+    let all = r#"{"id":{"s":"a"},"m":{"m":{"s":{"l":[{"bOOL":true},{"nULLValue":true},{"b":"/w=="}]}}},"x":{"sS":["a"]},"y":{"nS":["1"]},"z":{"bS":["/w=="]}}"#;
+    let meant = r#"{"id":{"S":"a"},"m":{"M":{"s":{"L":[{"BOOL":true},{"NULL":true},{"B":"/w=="}]}}},"x":{"SS":["a"]},"y":{"NS":["1"]},"z":{"BS":["/w=="]}}"#;
+    check(all, "--key id:S", &[meant]);
 }
 
 #[test]
@@ -255,13 +349,17 @@ fn items() -> impl Strategy<Value = Vec<Item>> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), failure_persistence: None, ..ProptestConfig::default() })]
+
     #[test]
-    fn any_items_are_read_back_from_any_layout(items in items(), layout in 0..4, is_pretty: bool, is_windows: bool) {
+    fn any_items_are_read_back_from_any_layout(items in items(), layout in 0..6, is_pretty: bool, is_windows: bool) {
         let print = |value: Value| if is_pretty { format!("{value:#}\n") } else { format!("{value}\n") };
         let text: String = match layout {
             0 => items.iter().map(|item| print(json!({ "Item": item }))).collect(),
             1 => items.iter().map(|item| print(json!(item))).collect(),
             2 => print(json!(items)),
+            3 => print(json!({ "RequestItems": { "t": Vec::from_iter(items.iter().map(|it| json!({ "PutRequest": { "Item": it } }))) } })),
+            4 => items.iter().map(|item| print(json!({ "DataModel": [{ "TableData": [item] }] }))).collect(),
             _ => print(json!({ "Count": items.len(), "Items": items, "ScannedCount": 9 })),
         };
         crate::decoding::imported_items(&[b"\x07", text.as_bytes()].concat());
@@ -272,7 +370,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_breaks_the_readers(text in r#".([\[\]{}",:\\ \n\r1]|"Items":|"Item":|"id":|\{"S":"a"\}){0,40}"#) {
+    fn no_text_breaks_the_readers(text in r#".([\[\]{}",:\\ \n\r1]|"Items":|"Item":|"PutRequest":|"DataModel":|"TableData":|"s":|"id":|\{"S":"a"\}){0,40}"#) {
         crate::decoding::imported_items(text.as_bytes());
     }
 }

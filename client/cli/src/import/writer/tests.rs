@@ -87,18 +87,41 @@ fn import_with_lead(
     on_error: OnError,
     lead_ms: u64,
 ) -> (Result<FileEnd, CommandError>, Tally, Memory) {
+    import_with(rows, on_error, |writer| writer.lead_ms = lead_ms)
+}
+
+fn import_with(
+    rows: Vec<Row>,
+    on_error: OnError,
+    adjust: impl Fn(&mut Writer<Memory>),
+) -> (Result<FileEnd, CommandError>, Tally, Memory) {
     let memory = Memory::default();
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     let end = FileEnd::default();
     let mut writer = Writer::new(memory.clone(), 4, on_error);
-    writer.lead_ms = lead_ms;
+    adjust(&mut writer);
     let result = runtime.block_on(async {
         let (sender, receiver) = mpsc::channel(2);
         sender.send(FromReader::Rows(rows)).await.expect("there is room");
         sender.send(FromReader::End(end)).await.expect("there is room");
         writer.run(receiver, &mut Progress::new("test", None)).await
     });
-    (result, writer.tally, memory)
+    (result.and_then(|end| writer.conclude(end)), writer.tally, memory)
+}
+
+#[test]
+fn rows_that_replace_each_other_are_malformed_however_many_keys_a_file_has() {
+    let rows = || vec![good(1, "a", "1"), good(2, "b", "2"), good(3, "b", "3"), good(4, "c", "4")];
+    let (result, _, memory) = import(rows(), OnError::Stop);
+    let error = result.expect_err("line 3 repeats a key").to_string();
+    assert!(error.starts_with("line 3: it has the key of an earlier line (b)"), "{error}");
+    assert_eq!(memory.stored.lock().unwrap()[&b"b"[..]], "2");
+    let (result, ..) = import_with(rows(), OnError::Stop, |it| it.repeats = Repeats::new(1));
+    let error = result.expect_err("the end shows it").to_string();
+    assert!(
+        error.starts_with("line 3 has replaced") && error.contains("--allow repeated-keys"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -106,8 +129,9 @@ fn the_last_row_of_a_key_stays_and_the_limit_in_flight_is_kept() {
     let rows = (1..=200)
         .map(|line| good(line, &(line % 5).to_string(), &"x".repeat(300 - line as usize)))
         .collect();
-    let (result, tally, memory) = import(rows, OnError::Stop);
-    assert!(result.is_ok());
+    let (result, tally, memory) =
+        import_with(rows, OnError::Stop, |it| it.allowed = vec![Doubt::RepeatedKeys]);
+    assert_eq!(result.expect("it is allowed").warnings.json()[0]["count"], 195);
     assert_eq!((tally.lines, tally.written, tally.bytes), (200, 200, 2_000));
     let stored = memory.stored.lock().unwrap();
     let lengths: Vec<_> = stored.values().map(Bytes::len).collect();
