@@ -21,6 +21,7 @@ token="$("$program" --client "$scratch/data" token create shop --role admin --ta
 
 # Restarts each node with these settings, as an operator would.
 export QUOIT_HTTP_CERTIFICATE="$tls/http.pem" QUOIT_HTTP_KEY="$tls/http.key" QUOIT_HTTP_TRUSTED_PROXIES=127.0.0.1
+export QUOIT_HTTP_STOP_NOTICE_SECONDS=5
 declare -A processes
 roll() {
     for node in n1 n2 n3; do

@@ -185,6 +185,11 @@ CHECKS = {
         programs.node,
         lambda: [real_nodes("steady", LOAD_SECONDS, "stories", "--only=6")],
     ),
+    "engine": Check(
+        "runs under a container engine",
+        programs.commit,
+        lambda: [Piece("podman", [".ci/engine.sh"])],
+    ),
     "tests": Check(
         "runs of the README's tests",
         programs.commit,

@@ -21,7 +21,7 @@ use crate::runtime::Tokio;
 use crate::transport::connection::{CERTIFICATE_REFUSED, NODE_REFUSED};
 use crate::transport::contacts::Contacts;
 use crate::transport::credentials::{CredentialFiles, Credentials, IdentityFiles, read};
-use crate::transport::driver::Driver;
+use crate::transport::driver::{Driver, OwnNode};
 use crate::transport::tls;
 use crate::{FoundingClient, Profile, Trail, TrailEntry};
 
@@ -93,7 +93,7 @@ pub struct ClientBuilder {
     files: CredentialFiles,
     profile: Profile,
     zone: Option<Zone>,
-    own_node: Option<NodeId>,
+    own_node: Option<OwnNode>,
     datacenter: Option<String>,
     in_flight_max: usize,
     connect_timeout: Duration,
@@ -429,8 +429,8 @@ impl ClientBuilder {
 
     /// Says that the client runs in the process of this node. It prefers the node, and reaches it without the network.
     #[doc(hidden)]
-    pub fn inside(mut self, node: NodeId) -> Self {
-        self.own_node = Some(node);
+    pub fn inside(mut self, id: NodeId, advertise: SocketAddr, listen: SocketAddr) -> Self {
+        self.own_node = Some(OwnNode::new(id, advertise, listen));
         self
     }
 
@@ -478,14 +478,15 @@ impl ClientBuilder {
         if contact_points.is_empty() {
             return Err(ConnectError::Unreachable(Trail::default()).with_unresolved(&unresolved));
         }
-        let endpoint = tls::endpoint(&contact_points).map_err(ConnectError::Socket)?;
+        let dialled = contact_points.iter().copied().chain(self.own_node.map(|own| own.local));
+        let endpoint = tls::endpoint(&Vec::from_iter(dialled)).map_err(ConnectError::Socket)?;
         let configuration = Configuration {
             cluster,
             contact_points,
             client: self.name,
             in_flight_max: self.in_flight_max,
             zone: self.zone,
-            own_node: self.own_node,
+            own_node: self.own_node.map(|own| own.id),
             datacenter: self.datacenter,
         };
         let clock = Tokio::start();
@@ -499,7 +500,8 @@ impl ClientBuilder {
             clock,
             commands_taken,
             known,
-        );
+        )
+        .inside(self.own_node);
         let dropped_count = driver.dropped_count();
         tokio::spawn(driver.run(self.contacts));
         let client =

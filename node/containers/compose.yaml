@@ -30,6 +30,8 @@ x-settings: &settings
   QUOIT_HTTP_CERTIFICATE: /etc/quoit/http.pem
   QUOIT_HTTP_KEY: /etc/quoit/http.key
   QUOIT_S3_LISTEN: 0.0.0.0:7271
+  # No load balancer of a cloud is in front of these nodes.
+  QUOIT_HTTP_STOP_NOTICE_SECONDS: "5"
 
 x-node: &node
   <<: *container
@@ -37,6 +39,7 @@ x-node: &node
   # Load balancers get 6 s, requests in progress 35 s, and the delivery of hints 15 s. Then the store is closed.
   stop_grace_period: 60s
   mem_limit: 1g
+  cpus: 2
   ulimits:
     nofile: 65536
   networks:
@@ -100,6 +103,15 @@ services:
     environment: *administrator
     volumes: [credentials:/etc/quoit]
     depends_on: [node-1, node-2, node-3]
+  # Makes `up --detach` return only when the cluster serves. Let your applications depend on the same.
+  ready:
+    <<: *container
+    command: [--version]
+    depends_on:
+      init: { condition: service_completed_successfully }
+      node-1: { condition: service_healthy }
+      node-2: { condition: service_healthy }
+      node-3: { condition: service_healthy }
 
 volumes:
   credentials:

@@ -1,6 +1,5 @@
 //! Connects the gateway and its endpoints to the server. These packages do not know each other.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -31,18 +30,18 @@ use crate::config::Config;
 use crate::credentials::read_credentials;
 use crate::dev::Announcement;
 use crate::dev::publishing::Publishing;
-use crate::serve::ServeError;
+use crate::serve::{Place, ServeError};
 use crate::workers::Workers;
 
 /// Opens the server that `[http]` describes, and makes its endpoints. `own` has the node's certificates.
 pub(crate) fn open_http(
     config: &Config,
-    advertise: SocketAddr,
+    place: Place,
     own: &TlsMaterial,
     secret: Option<ClusterSecret>,
     host: NodeHost,
 ) -> Result<(HttpServer, Endpoints), HttpError> {
-    let cluster = cluster_settings(config, advertise);
+    let cluster = cluster_settings(config, place);
     let rules = config.access.rules(config.is_local());
     let endpoints = Endpoints::of(config, &host);
     let server = HttpServer::open(config.gateway(), cluster, own, &rules, secret, Arc::new(host))?;
@@ -59,17 +58,19 @@ pub(crate) fn start_idle_http(
 ) -> Result<HttpThread, ServeError> {
     let host = Arc::new(NodeHost::new(clock.clone(), Arc::clone(health)));
     let gateway = GatewaySettings { connects_at_once: false, ..config.gateway() };
-    let cluster = cluster_settings(config, config.node.advertise.unresolved());
+    let unused = config.node.advertise.unresolved();
+    let cluster = cluster_settings(config, Place { listen: unused, advertise: unused });
     let (own, rules) = (read_credentials(config)?, config.access.rules(config.is_local()));
     let endpoints = Idle(Endpoints::of(config, &host));
     Ok(HttpServer::open(gateway, cluster, &own, &rules, None, host)?.start(endpoints)?)
 }
 
-fn cluster_settings(config: &Config, advertise: SocketAddr) -> ClusterSettings {
+fn cluster_settings(config: &Config, Place { listen, advertise }: Place) -> ClusterSettings {
     ClusterSettings {
         id: config.cluster.id,
         node: config.node.id,
         advertise,
+        listen,
         members: config.cluster.members.clone(),
         contacts: config.known_addresses().collect(),
     }
@@ -292,6 +293,8 @@ pub(crate) mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 
+    use std::net::SocketAddr;
+
     use super::*;
     use crate::up::fetch;
 
@@ -314,6 +317,7 @@ pub(crate) mod tests {
             in_flight_max: 1,
             memory_bytes: None,
             idle: TIMEOUT,
+            stop_notice: Duration::ZERO,
             trusted_proxies: Default::default(),
             plain_from_proxies: false,
             connects_at_once: false,
@@ -323,6 +327,7 @@ pub(crate) mod tests {
             id: ClusterId(7),
             node: NodeId(1),
             advertise: listen,
+            listen,
             members: Vec::new(),
             contacts: Vec::new(),
         };

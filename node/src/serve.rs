@@ -53,6 +53,7 @@ use crate::stop::{StopReason, StopSignals};
 pub(crate) use directory::check_rights;
 use lobby::Prepared;
 pub(crate) use parts::random;
+pub(crate) use place::Place;
 use shards::Port;
 use start::{Loops, Services, Start};
 

@@ -3,6 +3,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use quinn::Endpoint;
 use quoit_protocol::{ClientRequest, Hello};
-use quoit_ring::ClusterId;
+use quoit_ring::{ClusterId, NodeId};
 use quoit_session::{
     Answer, Configuration, Effect, Event, Instant, LinkFailure, LinkId, OperationError,
     OperationId, Seed, Service, Session,
@@ -34,11 +35,35 @@ const BATCH_MAX: usize = 512;
 /// full.
 const LINK_EVENTS_MAX: usize = 1_024;
 
+/// The node in whose process a client runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OwnNode {
+    pub(crate) id: NodeId,
+    advertise: SocketAddr,
+    /// The address that the client dials instead. Many routers do not lead a host back to its own outer address.
+    pub(crate) local: SocketAddr,
+}
+
+impl OwnNode {
+    pub(crate) fn new(id: NodeId, advertise: SocketAddr, mut listen: SocketAddr) -> Self {
+        if listen.ip().is_unspecified() {
+            // A host whose nodes use IPv4 may have IPv6 turned off.
+            let has_ipv6 = listen.is_ipv6() && advertise.is_ipv6();
+            listen.set_ip(if has_ipv6 {
+                Ipv6Addr::LOCALHOST.into()
+            } else {
+                Ipv4Addr::LOCALHOST.into()
+            });
+        }
+        Self { id, advertise, local: listen }
+    }
+}
+
 /// Owns the session and all connections.
 pub(crate) struct Driver {
     session: Session,
     cluster: ClusterId,
-    is_inside_node: bool,
+    own_node: Option<OwnNode>,
     endpoint: Endpoint,
     credentials: Arc<Credentials>,
     clock: Tokio,
@@ -84,7 +109,7 @@ impl Driver {
         let hello = quoit_session::hello(configuration.cluster, &configuration.client);
         Self {
             cluster: configuration.cluster,
-            is_inside_node: configuration.own_node.is_some(),
+            own_node: None,
             session: Session::new(configuration, seed),
             endpoint,
             credentials,
@@ -104,6 +129,10 @@ impl Driver {
             effects: Vec::new(),
             metrics: Metrics::default(),
         }
+    }
+
+    pub(crate) fn inside(self, own_node: Option<OwnNode>) -> Self {
+        Self { own_node, ..self }
     }
 
     /// The counter that callers increase when they drop an operation.
@@ -271,7 +300,8 @@ impl Driver {
     fn execute(&mut self, now: Instant, effect: Effect) -> Option<Event> {
         match effect {
             Effect::Connect { link, address, node: _ } => {
-                let (connections, main) = Link::new(link, address);
+                let own = self.own_node.filter(|own| own.advertise == address);
+                let (connections, main) = Link::new(link, own.map_or(address, |own| own.local));
                 self.links.insert(link, connections);
                 self.open(main);
             }
@@ -324,7 +354,7 @@ impl Driver {
             address,
             server_name: tls::server_name(self.cluster),
             credentials: Arc::clone(&self.credentials),
-            is_inside_node: self.is_inside_node,
+            is_inside_node: self.own_node.is_some(),
         };
         let link_events = self.link_event_sender.clone();
         tokio::spawn(connection::run(target, self.endpoint.clone(), outgoing, link_events));

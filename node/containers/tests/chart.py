@@ -111,7 +111,7 @@ def test_values() -> None:
 
 def test_life(kubelet: Kubelet) -> None:
     """One StatefulSet, from the installation to an uninstall."""
-    release = Release(kubelet, "quoit", {"vnodes": VNODES})
+    release = Release(kubelet, "quoit", {"vnodes": VNODES, "config": {"http": {"stop_notice_seconds": 5}}})
     release.helm("install", 3)
     say("chart: three nodes are ready")
     release.expect_refusal("delete the Secret quoit-https", http={"extraNames": ["db.example.com"]})
@@ -173,7 +173,7 @@ def test_issuer(kubelet: Kubelet) -> None:
         "certManager": {"nodes": True, **ISSUER},
         "secret": {"existingSecret": "keys", "key": "cluster"},
         "backup": {"keySecret": "keys", "credentialsSecret": "bucket"},
-        "config": {"limits": {"value_bytes_max": 2_000_000}},
+        "config": {"limits": {"value_bytes_max": 2_000_000}, "http": {"stop_notice_seconds": 5}},
     }
     release = Release(kubelet, "racks", values)
     release.helm("install", 3)

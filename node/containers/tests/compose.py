@@ -21,18 +21,16 @@ class Project:
         self.volumes: dict[str, Path] = {}
         self.containers: dict[str, tuple[Settings, Container]] = {}
 
-    def up(self) -> float:
-        """Starts all services. Returns the time of the last start."""
-        for name in self._services:
+    def start_nodes(self) -> float:
+        """Returns the time of the last start."""
+        for name in self.nodes():
             self._start(name)
         return time.monotonic()
 
-    def wait_until_healthy(self) -> None:
-        """Waits for the services that run once, too."""
-        for name in self._services.keys() - self.nodes():
-            self._wait_for_success(name)
-        for name in self.nodes():
-            wait_for(f"{name} to be healthy", partial(self._is_healthy, name))
+    def up(self) -> None:
+        for name in self._services:
+            self._start(name)
+        self._wait_for_success("ready")
 
     def down(self) -> None:
         for name, (settings, container) in self.containers.items():
@@ -52,8 +50,10 @@ class Project:
             self._start(other)
             if dependency["condition"] == "service_completed_successfully":
                 self._wait_for_success(other)
+            if dependency["condition"] == "service_healthy":
+                wait_for(f"{other} to be healthy", partial(self._is_healthy, other))
         expect(service["read_only"], f"{name} may write to its root, which the test does not provide")
-        mounts = [Mount(self._volume(it), it["target"], it.get("read_only", False)) for it in service["volumes"]]
+        mounts = [Mount(self._volume(it), it["target"], it.get("read_only", False)) for it in service.get("volumes", [])]
         mounts += [Mount(self._image.new_folder(0o1777), target, False) for target in service["tmpfs"]]
         memory = int(service.get("mem_limit", 0)) or None
         settings = Settings(name, self._network.add(name), service.get("environment", {}), mounts, memory)
@@ -91,7 +91,6 @@ class Project:
 def test(image: Image, network: Network) -> None:
     project = Project(image, network)
     project.up()
-    project.wait_until_healthy()
     say("Compose: three nodes are healthy")
     expect((project.volumes["credentials"] / "cluster-exists").exists(), "each `up` may create a cluster")
     first, _ = project.containers["node-1"]
@@ -106,8 +105,8 @@ def test(image: Image, network: Network) -> None:
     shop.work()
 
     project.down()
-    shop.report_recovery(project.up())
-    project.wait_until_healthy()
+    shop.report_recovery(project.start_nodes())
+    project.up()
     shop.check_all_data()
     project.down()
     say("Compose: the cluster has kept its data and credentials after `down` and `up`")

@@ -292,7 +292,7 @@ async fn connect(access: watch::Receiver<ClusterAccess>) -> Connected {
                 .builder
                 .clone()
                 .name(format!("http of {}", access.settings.node))
-                .inside(access.settings.node)
+                .inside(access.settings.node, access.settings.advertise, access.settings.listen)
                 // Waiting requests would take the gateway's room from other tables.
                 .profile(Profile::new().throttling(Throttling::Fail))
                 .contacts(access.contact_points())
@@ -337,6 +337,7 @@ mod tests {
             id: ClusterId(7),
             node: NodeId(4),
             advertise: member(4).address,
+            listen: member(4).address,
             members: vec![member(4)],
             contacts: vec![member(1).address.into(), member(2).address.into()],
         };

@@ -31,6 +31,8 @@ pub struct GatewaySettings {
     pub memory_bytes: Option<u64>,
     /// How long a connection may wait for the head of a request.
     pub idle: Duration,
+    /// How long the probes of a stopping node fail before its ports close.
+    pub stop_notice: Duration,
     /// The proxies that may name the address of a client.
     pub trusted_proxies: TrustedProxies,
     /// Whether these proxies end TLS, so that their plain connections count as encrypted.
@@ -63,6 +65,8 @@ pub struct ClusterSettings {
     pub node: NodeId,
     /// The address at which clients reach that node.
     pub advertise: SocketAddr,
+    /// The address of that node's socket, at which the gateway reaches it.
+    pub listen: SocketAddr,
     /// The configured members, of which some may have moved or left since.
     pub members: Vec<Member>,
     /// Further addresses at which members may answer: the node's contacts, and the host names of the configured members.

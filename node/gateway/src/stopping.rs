@@ -10,8 +10,6 @@ use tokio::sync::watch;
 
 use crate::{Gateway, GatewaySettings, Health};
 
-/// How long the probes fail before the ports close.
-const NOTICE: Duration = Duration::from_secs(5);
 /// How long connections stay open after the ports. A request that is on its way must not meet the end of its connection.
 const LAST_REQUESTS: Duration = Duration::from_secs(1);
 
@@ -37,10 +35,11 @@ pub(crate) struct Stopping {
     stage: watch::Sender<Stage>,
     /// Whether a load balancer may send requests here. Otherwise nobody would use the notice.
     is_balanced: AtomicBool,
+    notice: Duration,
 }
 
 impl Stop {
-    /// How long open requests may go on. With the notice and the node's own stop, that is less than the 60 s of units and pods.
+    /// How long open requests may go on. With the default notice and the node's own stop, that is less than the 90 s of units and pods.
     pub(crate) fn drain(self) -> Duration {
         Duration::from_secs(match self {
             Self::Orderly => 30,
@@ -56,7 +55,11 @@ impl Stopping {
         let is_balanced = settings.connects_at_once
             && settings.test_access.is_none()
             && (is_exposed || !settings.trusted_proxies.0.is_empty());
-        Self { stage: watch::Sender::new(Stage::Serving), is_balanced: is_balanced.into() }
+        Self {
+            stage: watch::Sender::new(Stage::Serving),
+            is_balanced: is_balanced.into(),
+            notice: settings.stop_notice,
+        }
     }
 
     pub(crate) fn stage(&self) -> Stage {
@@ -68,7 +71,7 @@ impl Stopping {
         self.stage.send_replace(stage);
         if stop == Stop::Orderly && self.is_balanced.load(Ordering::Relaxed) {
             match stage {
-                Stage::Unready => tokio::time::sleep(NOTICE).await,
+                Stage::Unready => tokio::time::sleep(self.notice).await,
                 Stage::Closing => tokio::time::sleep(LAST_REQUESTS).await,
                 Stage::Serving | Stage::Draining => {}
             }

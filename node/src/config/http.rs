@@ -17,6 +17,9 @@ const MEMORY_PER_CONNECTION: u64 = 512 << 10;
 const CONNECTIONS_BOUNDS: (u64, u64) = (1_024, 16_384);
 /// Default of `idle_seconds`. Balancers keep an idle connection for 60 s, and must be the ones that close it.
 const IDLE_SECONDS: u64 = 75;
+/// Default of `stop_notice_seconds`. The balancers of the large clouds probe every 5 s at best, need two or three failures, and then
+/// take some seconds to tell all their hosts.
+const STOP_NOTICE_SECONDS: u64 = 20;
 /// Default maximum number of operations that the endpoints have in progress.
 const IN_FLIGHT_MAX: usize = 256;
 /// A node with little memory has one such operation for this number of bytes. Each may gather a page of a MiB.
@@ -51,6 +54,8 @@ pub struct HttpSettings {
     pub in_flight_max: usize,
     /// `idle_seconds`: how long a connection may wait for a request.
     pub idle_seconds: u64,
+    /// `stop_notice_seconds`: how long a stopping node fails the probes of load balancers before it closes its ports.
+    pub stop_notice_seconds: u64,
     /// `trusted_proxies`: the proxies that may name the address of a client.
     pub trusted_proxies: TrustedProxies,
     /// `plain_from_proxies`: whether these proxies end TLS, and get data by plain HTTP. Clients then always need credentials.
@@ -93,6 +98,7 @@ impl HttpSettings {
             in_flight_max: self.in_flight_max,
             memory_bytes,
             idle: Duration::from_secs(self.idle_seconds),
+            stop_notice: Duration::from_secs(self.stop_notice_seconds),
             trusted_proxies: self.trusted_proxies.clone(),
             plain_from_proxies: self.plain_from_proxies,
             threads: if self.threads == 0 { fitting_threads() } else { self.threads },
@@ -168,6 +174,7 @@ pub(super) fn read(
         trusted_proxies,
         plain_from_proxies,
         idle_seconds: section.number("idle_seconds", 1..=86_400, IDLE_SECONDS),
+        stop_notice_seconds: section.number("stop_notice_seconds", 0..=600, STOP_NOTICE_SECONDS),
         connections_per_source_max: section.number(
             "connections_per_source_max",
             1..=100_000,

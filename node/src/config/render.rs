@@ -65,6 +65,7 @@ fn write(config: &Config, text: &mut String) -> fmt::Result {
     writeln!(text, "connections_per_source_max = {}", http.connections_per_source_max)?;
     writeln!(text, "in_flight_max = {}", http.in_flight_max)?;
     writeln!(text, "idle_seconds = {}", http.idle_seconds)?;
+    writeln!(text, "stop_notice_seconds = {}", http.stop_notice_seconds)?;
     writeln!(
         text,
         "trusted_proxies = {:?}",

@@ -33,6 +33,10 @@ const LEFTOVER_MS: u64 = 15_000;
 const SERVER_CORES_MIN: usize = 8;
 /// A shard keeps its event loop and its writer busy.
 pub(super) const CORES_PER_SHARD: usize = 2;
+/// Each shard has its own threads, memtables and queues, and a split cannot be undone.
+const MEMORY_PER_SHARD: u64 = 256 << 20;
+/// About what the queues and caches take in a node without a limit on memory, which is the default on small hosts.
+const SMALL_HOST_BYTES: u64 = 1 << 30;
 
 /// The distance to other datacenters that the configuration adds for tests.
 pub(super) fn distance(config: &Config) -> Option<Arc<Distance>> {
@@ -74,11 +78,17 @@ pub(super) fn bind_transport(
 
 /// The number of shards that a new cluster gets.
 pub(super) fn first_shards(config: &Config) -> ShardCount {
-    let is_server = cores() >= SERVER_CORES_MIN && !config.is_local();
-    let fitting = ShardCount::at_most(if is_server { cores() / CORES_PER_SHARD } else { 1 });
+    let cores = if config.is_local() { 1 } else { cores() };
+    let fitting = fitting_shards(cores, config.limits.memory.limit);
     // Each disk needs a shard.
     let for_disks = ShardCount::at_most(config.node.directories().len().next_power_of_two());
     config.cluster.shards.unwrap_or(fitting.max(for_disks))
+}
+
+fn fitting_shards(cores: usize, memory_bytes: Option<u64>) -> ShardCount {
+    let for_cores = if cores < SERVER_CORES_MIN { 1 } else { cores / CORES_PER_SHARD };
+    let for_memory = (memory_bytes.unwrap_or(SMALL_HOST_BYTES) / MEMORY_PER_SHARD) as usize;
+    ShardCount::at_most(for_cores.min(for_memory))
 }
 
 /// The settings of the whole node. `record` is the one that it starts with.
@@ -155,4 +165,16 @@ pub(super) async fn start_gossip(
         }
     });
     Ok((gossip, events, to_gossip))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_shards_fit_the_cores_and_the_memory() {
+        let hosts = [(4, 65_536), (8, 65_536), (64, 65_536), (64, 1_536), (64, 192)];
+        let shards = hosts.map(|(cores, mib)| fitting_shards(cores, Some(mib << 20)).get());
+        assert_eq!(shards, [1, 4, 32, 4, 1]);
+    }
 }

@@ -84,8 +84,7 @@ impl<'a> Start<'a> {
         service: &'a Arc<ServiceManager>,
     ) -> Result<(Self, HttpThread), ServeError> {
         let secret = token_secret(config)?;
-        let (http, endpoints) =
-            open_http(config, place.advertise, tls, secret.clone(), host.clone())?;
+        let (http, endpoints) = open_http(config, place, tls, secret.clone(), host.clone())?;
         host.metrics.set_certificates(expiry_times(config, tls));
         let authentication = http.authentication();
         let rules = config.access.rules(config.is_local());

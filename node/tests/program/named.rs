@@ -224,6 +224,25 @@ fn nodes_with_one_secret_become_a_cluster_move_are_wiped_join_and_leave() {
 }
 
 /// Three empty nodes wait for `quoit init`, and two commands at once create one cluster.
+#[test]
+fn a_node_that_cannot_reach_its_own_outer_address_serves_http() {
+    let mut hosts = Hosts::new();
+    let [inner, outer] = [0, 3].map(|at| format!("127.0.0.1:{}", hosts.port(at)));
+    hosts
+        .variables
+        .extend(["QUOIT_CONTACT", "QUOIT_CLUSTER_CONTACTS"].map(|it| (it, inner.clone())));
+    hosts.start(&[0]);
+    hosts.json("init --nodes 1 --vnodes 16");
+    hosts.run("tables create t");
+    hosts.run("put t k value");
+    hosts.kill(&[0]);
+    hosts.variables.insert("QUOIT_NODE_LISTEN", inner);
+    hosts.variables.insert("QUOIT_NODE_ADVERTISE", outer.clone());
+    hosts.variables.insert("QUOIT_CLUSTER_CONTACTS", outer);
+    hosts.start(&[0]);
+    hosts.wait_for(0, "/v1/tables/t/keys/k", "value");
+}
+
 fn create(hosts: &mut Hosts) {
     hosts.start(&[0, 1, 2]);
     hosts.run("ca secret other");

@@ -35,8 +35,8 @@ spec:
       {{- end }}
     spec:
       {{- include "quoit.pod" . | nindent 6 }}
-      # Services get 6 s to drop the pod, requests in progress up to 35 s, and the delivery of hints up to 15 s.
-      terminationGracePeriodSeconds: 60
+      # Services and load balancers get 21 s to drop the pod, requests in progress up to 35 s, and the delivery of hints up to 15 s.
+      terminationGracePeriodSeconds: 90
       {{- $selector := merge (dict) ($rack.nodeSelector | default dict) .Values.nodeSelector }}
       {{- with $rack.zone }}{{ $_ := set $selector "topology.kubernetes.io/zone" . }}{{ end }}
       {{- with $selector }}

@@ -70,8 +70,6 @@ impl TlsConfigs {
             let mut config = quinn::ServerConfig::with_crypto(Arc::clone(&server) as _);
             config.transport_config(Arc::new(limits.accepted(remote)));
             Limits::set_incoming(&mut config);
-            // Nodes and their clients do not change their addresses during a connection.
-            config.migration(false);
             Arc::new(config)
         };
         let dial = |remote| {

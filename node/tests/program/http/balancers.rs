@@ -40,7 +40,7 @@ async fn a_new_cluster_has_all_features_with_two_nodes_and_one_alone_fails_its_p
 
 #[tokio::test]
 async fn a_stopping_node_fails_its_probes_then_closes_its_ports_and_then_ends_its_transfers() {
-    let up = cluster().nodes(1).start();
+    let up = cluster().nodes(1).configure("[http]", "stop_notice_seconds = 5").start();
     run(&up, "buckets create files");
     wait_for_probes(&up, [200; 4]).await;
     let shop = Tenant::new(&up, "shop");

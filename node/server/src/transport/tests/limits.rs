@@ -96,6 +96,23 @@ async fn the_client_that_has_been_idle_longest_makes_room_and_a_source_has_its_s
 }
 
 #[tokio::test]
+async fn a_client_keeps_its_connection_when_a_router_gives_it_another_port() {
+    let (Node { address, transport, queue, .. }, client) = limited(|_| {});
+    let serving = tokio::spawn(serve(transport, queue));
+    let endpoint = quinn::Endpoint::client(loopback(0)).unwrap();
+    let connection = dial(&endpoint, address, &client, ALPN_CLIENT).await.unwrap();
+    let (mut send, mut receive) = connection.open_bi().await.unwrap();
+    for id in 1..=2 {
+        send.write_all(&request(id, client_hello())).await.unwrap();
+        let mut answer = vec![0; request_bytes(id).len()];
+        receive.read_exact(&mut answer).await.unwrap();
+        assert_eq!(answer, request_bytes(id));
+        endpoint.rebind(std::net::UdpSocket::bind(loopback(0)).unwrap()).unwrap();
+    }
+    serving.abort();
+}
+
+#[tokio::test]
 async fn a_client_is_served_beside_silent_slow_and_greedy_clients() {
     const ASKED: u64 = 200;
     let (node, client) = limited(|limits| {

@@ -213,7 +213,7 @@ pub(super) async fn connect(
     material: &TlsMaterial,
     alpn: &[u8],
 ) -> Result<quinn::Connection, quinn::ConnectionError> {
-    dial(Ipv4Addr::LOCALHOST.into(), to, material, alpn).await
+    dial(&quinn::Endpoint::client(loopback(0)).unwrap(), to, material, alpn).await
 }
 
 /// As [`connect`], for a client, from another address of loopback.
@@ -222,11 +222,11 @@ pub(super) async fn connect_from(
     to: SocketAddr,
     material: &TlsMaterial,
 ) -> Result<quinn::Connection, quinn::ConnectionError> {
-    dial(from, to, material, ALPN_CLIENT).await
+    dial(&quinn::Endpoint::client((from, 0).into()).unwrap(), to, material, ALPN_CLIENT).await
 }
 
-async fn dial(
-    from: IpAddr,
+pub(super) async fn dial(
+    endpoint: &quinn::Endpoint,
     to: SocketAddr,
     material: &TlsMaterial,
     alpn: &[u8],
@@ -246,7 +246,6 @@ async fn dial(
         .unwrap();
     tls.alpn_protocols = vec![alpn.to_vec()];
     let crypto = Arc::new(QuicClientConfig::try_from(tls).unwrap());
-    let endpoint = quinn::Endpoint::client((from, 0).into()).unwrap();
     let name = format!("node.{CLUSTER}.quoit");
     let connecting = endpoint.connect_with(quinn::ClientConfig::new(crypto), to, &name).unwrap();
     timeout(PATIENCE, connecting).await.expect("an answer")
