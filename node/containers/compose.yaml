@@ -40,8 +40,6 @@ x-node: &node
   stop_grace_period: 60s
   mem_limit: 1g
   cpus: 2
-  ulimits:
-    nofile: 65536
   networks:
     default:
       # This name resolves to the addresses of all nodes.

@@ -53,7 +53,9 @@ class Project:
             if dependency["condition"] == "service_healthy":
                 wait_for(f"{other} to be healthy", partial(self._is_healthy, other))
         expect(service["read_only"], f"{name} may write to its root, which the test does not provide")
-        mounts = [Mount(self._volume(it), it["target"], it.get("read_only", False)) for it in service.get("volumes", [])]
+        mounts = [
+            Mount(self._volume(it), it["target"], it.get("read_only", False)) for it in service.get("volumes", [])
+        ]
         mounts += [Mount(self._image.new_folder(0o1777), target, False) for target in service["tmpfs"]]
         memory = int(service.get("mem_limit", 0)) or None
         settings = Settings(name, self._network.add(name), service.get("environment", {}), mounts, memory)
