@@ -88,7 +88,7 @@ def container(node: str) -> str:
     return f"quoit-{node}-1"
 
 
-def inspect(node: str) -> Any:  # noqa: ANN401
+def inspect(node: str) -> Any:
     return json.loads(run("podman", "inspect", container(node)))[0]
 
 
