@@ -329,7 +329,6 @@ impl Client {
     /// Asks this node for its hybrid time. No write that the node has coordinated or stored is later.
     #[doc(hidden)]
     pub async fn time_of(&self, node: NodeId) -> Result<HybridTime, StatusError> {
-        // Nodes of all versions tell their time with the record.
         Ok(self.ask_node(node, AskRecord {}).await?.time)
     }
 

@@ -37,8 +37,6 @@ pub(crate) const FINAL: &str = "final";
 pub(crate) const AVAILABLE: &str = "available";
 /// Name of the nemesis operation from which on requests may fail again, also those that are in progress.
 pub(crate) const EXCUSED: &str = "excused";
-/// Name of the two nemesis operations between which a node leaves requests unanswered. Their outcome may then be unknown.
-pub(crate) const UNANSWERED: &str = "unanswered";
 /// The anomalies that a feed or an index also shows while it lags behind its table.
 const LAGGING: [&str; 6] = [
     "lost event",

@@ -154,10 +154,6 @@ async fn test_inside(
         Some(path) => Some(Program::find(Some(path.as_path())).await?),
         None => None,
     };
-    let begins_without_features = match &old_program {
-        Some(old) => !old.has_command("transact").await,
-        None => false,
-    };
     let seed = seed_or_random(arguments.seed);
     let name = format!("{}-{}", arguments.workload.name(), arguments.nemesis.name());
     let directory = new_directory(common.out.as_deref(), &format!("{name}-{seed}"))?;
@@ -174,7 +170,6 @@ async fn test_inside(
         network: common.network,
         program,
         old_program,
-        begins_without_features,
         directory: directory.clone(),
         plant: common.plant,
         shards: common.shards,

@@ -66,8 +66,7 @@
 //!   element must be there at the end.
 //! - `upgrade`: the cluster begins with the program of `--old`, which also creates all files. The nodes
 //!   are stopped (SIGTERM) and started with the tested program, one after another. Every request must
-//!   succeed, but a stop of version 0.3.0 with several shards may leave outcomes unknown. A change of
-//!   members must be refused while an old node is left, and the refusal must name it.
+//!   succeed, and so must a change of members after each node.
 //!   With the tested program itself as `--old`, this is a rolling restart.
 //!
 //! **Datacenters.** With `--datacenters 2`, the nodes and the clients are divided over two datacenters, and the nodes

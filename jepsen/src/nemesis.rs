@@ -63,8 +63,6 @@ pub(crate) struct Course {
     pub(crate) table: &'static str,
     /// Whether acknowledged writes survive the loss of one node.
     pub(crate) survives_loss: bool,
-    /// Whether the workload has transactions.
-    pub(crate) has_transactions: bool,
     /// The level of all requests.
     pub(crate) level: Level,
 }
@@ -209,7 +207,7 @@ async fn begin(
     fault: Fault,
     state: &mut State,
 ) -> Result<String, ClusterError> {
-    let Course { table, survives_loss, has_transactions, level, .. } = state.course;
+    let Course { table, survives_loss, level, .. } = state.course;
     let Scene { cluster, random, .. } = scene;
     let count = cluster.nodes.len();
     let one = random.usize(..count);
@@ -314,10 +312,7 @@ async fn begin(
             };
             story.play(scene).await?
         }
-        Fault::Upgrade => {
-            let transacted = has_transactions.then_some(table);
-            upgrade::upgrade_in_turn(scene, transacted).await?
-        }
+        Fault::Upgrade => upgrade::upgrade_in_turn(scene).await?,
         Fault::Leap => age::leap(scene, state.victim).await?,
     })
 }

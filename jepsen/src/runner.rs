@@ -60,8 +60,6 @@ pub(crate) struct TestOptions {
     pub(crate) program: Program,
     /// The program of an earlier version with which the nodes begin.
     pub(crate) old_program: Option<Program>,
-    /// Whether that program knows neither schemas, feeds, indexes nor transactions.
-    pub(crate) begins_without_features: bool,
     pub(crate) directory: PathBuf,
     pub(crate) plant: Option<String>,
     pub(crate) shards: Option<u8>,
@@ -151,7 +149,7 @@ pub(crate) async fn run(
         let setting = Setting { workload, client, tables, plan, recorder, time, seed };
         observers = Some(Observers::start(setting, &stopping).await);
     }
-    // Old nodes have no histories. With clocks that jump, this process does not know the times of the nodes.
+    // Beside old nodes, a restore keeps no expiry and cannot replace a table. With clocks that jump, this process does not know the times of the nodes.
     let is_restored =
         options.workload == Workload::Bank && options.old_program.is_none() && !plan.moves_clocks;
     if is_restored {
@@ -167,7 +165,6 @@ pub(crate) async fn run(
         nemesis: options.nemesis,
         table: options.workload.name(),
         survives_loss: options.workload.survives_loss(),
-        has_transactions: options.workload.has_transactions(),
         level: options.levels.unwrap_or(Level::Quorum),
     };
     let mut scene = Scene { cluster: &mut cluster, client: &client, recorder: &recorder, random };
@@ -218,9 +215,7 @@ pub(crate) async fn run(
 
 fn start_recorder(options: &TestOptions) -> Recorder {
     let recorder = Recorder::start();
-    // Transactions are refused until all nodes are upgraded. The nemesis then says that they must succeed.
-    let awaits_upgrade = options.workload.has_transactions() && options.begins_without_features;
-    if options.fails_no_request() && !awaits_upgrade && !options.workload.spoils_requests() {
+    if options.fails_no_request() && !options.workload.spoils_requests() {
         recorder.nemesis(AVAILABLE, "no request may fail", "");
     }
     recorder
@@ -285,11 +280,9 @@ async fn make_table(client: &Client, options: &TestOptions) -> Result<(), Cluste
     if workload == Workload::Volume {
         return Volume::create(client, name, table).await.map_err(ClusterError::program);
     }
-    // Otherwise the observers turn the feed on after the upgrade.
-    let are_nodes_new = !options.begins_without_features;
     let made = if workload.has_transactions() {
-        create_tables(client, workload, table, are_nodes_new).await
-    } else if workload.is_tracked() && are_nodes_new {
+        create_tables(client, workload, table).await
+    } else if workload.is_tracked() {
         client.create_tracked_table(name, table, initial_tracking(workload)).await.map(drop)
     } else {
         client.create_table(name, table).await.map(drop)

@@ -276,7 +276,7 @@ impl RecordFollower for GatewayFollower {
 
     fn set_epoch(&self, epoch: Epoch, record: Option<&ClusterRecord>) {
         let needs_workers = record.is_some_and(|it| quoit_workers::wanted(it).next().is_some());
-        self.0.set_epoch(epoch, record.map_or(0, ClusterRecord::version), needs_workers);
+        self.0.set_epoch(epoch, needs_workers);
     }
 
     fn on_revocation(&self) {

@@ -18,9 +18,6 @@ pub use role::{Grant, ParseRoleError, Role};
 
 use crate::{Quota, WallTime};
 
-/// The oldest version of both protocols with roles for prefixes, the role `monitor`, tokens that expire, and quotas that outlive their
-/// tables.
-pub const TENANTS_SINCE: u16 = 8;
 /// Maximum number of entries. A token, a revocation, a quota, and a role for one table or for all count as one entry each.
 pub const ENTRIES_MAX: usize = 4_096;
 /// Maximum length of the name of a client or of an authority, in characters.
@@ -43,8 +40,7 @@ pub struct Access {
     pub uses_tokens: bool,
     /// The revoked certificates.
     pub revoked: Vec<Revocation>,
-    /// The limits of all tables with a prefix together, by that prefix: `shop-*`. Only programs from
-    /// [`PREFIX_QUOTAS_SINCE`](crate::PREFIX_QUOTAS_SINCE) on can decode them.
+    /// The limits of all tables with a prefix together, by that prefix: `shop-*`. The previous release cannot decode them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quotas: BTreeMap<String, Quota>,
 }
@@ -119,24 +115,6 @@ impl Access {
         revoked: Vec::new(),
         quotas: BTreeMap::new(),
     };
-
-    /// Whether only programs from [`TENANTS_SINCE`] on can read these rules.
-    pub fn is_for_tenants(&self) -> bool {
-        let of_tokens = self.tokens.iter().flat_map(|token| &token.grants);
-        self.default_role == Some(Role::Monitor)
-            || self.tokens.iter().any(|token| token.expires.is_some())
-            || self.clients.values().chain(of_tokens).flatten().any(Grant::is_for_tenants)
-    }
-
-    /// Leaves out what programs before [`TENANTS_SINCE`] cannot decode. They take a prefix for a name.
-    pub fn simplify(&mut self) {
-        self.tokens.iter_mut().for_each(|token| token.expires = None);
-        let of_tokens = self.tokens.iter_mut().flat_map(|token| &mut token.grants);
-        let granted = self.clients.values_mut().chain(of_tokens).flatten().map(|it| &mut it.role);
-        for role in granted.chain(&mut self.default_role).filter(|it| **it == Role::Monitor) {
-            *role = Role::None;
-        }
-    }
 
     /// Checks the names and the limits. Together they bound the size of the record.
     pub fn check(&self) -> Result<(), AccessError> {

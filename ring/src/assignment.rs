@@ -32,6 +32,9 @@ use crate::{
     TableId, VnodeCount, Zone, voter_count,
 };
 
+/// The configuration number of each virtual node in the first record.
+pub(crate) const FIRST_CONFIGURATION: ConfigurationNumber = ConfigurationNumber(1);
+
 /// Number of exchanges that [`mix`] tries for each place. With this many, nothing of the order of [`lay_out`] is left.
 const TRADES_PER_PLACE: usize = 16;
 /// Maximum number of exchanges that [`mix`] tries.
@@ -132,7 +135,7 @@ pub fn initial_record(
         incarnations: Vec::new(),
         layout: None,
         extension: None,
-        configurations: vec![ConfigurationNumber(1); owners.len()],
+        configurations: vec![FIRST_CONFIGURATION; owners.len()],
         members,
         owners,
         tables: Vec::new(),

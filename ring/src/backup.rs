@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::lineage::{Claim, LINEAGE_SINCE, Lineage, LineageChange};
+pub use self::lineage::{Claim, Lineage, LineageChange};
 use crate::{ClusterRecord, Epoch, WallTime};
 
 /// The allowed time between two scheduled backups, in seconds: up to a year.
@@ -165,7 +165,7 @@ pub struct Schedule {
     pub since: BackupTime,
     /// The last backup that an operator has asked for. It is never at a multiple of the interval.
     pub requested: BackupTime,
-    /// Needs [`LINEAGE_SINCE`]. Clients get it only if they ask for it.
+    /// Needs an [upgraded](ClusterRecord::is_upgraded) record. Clients get it only if they ask for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Box<Lineage>>,
 }
@@ -267,7 +267,7 @@ impl ClusterRecord {
             BackupChange::Request => Some(scheduled(&existing()?.policy, present, now)?),
             BackupChange::Stop => last.filter(|_| lineage.is_some()).cloned(),
             BackupChange::Lineage(change) => {
-                next.require_version(LINEAGE_SINCE);
+                next.upgrade();
                 lineage.get_or_insert_default().apply(change, self);
                 Some(existing()?.clone())
             }
@@ -276,10 +276,7 @@ impl ClusterRecord {
             lineage.is_stopped = *change == BackupChange::Stop;
         }
         let schedule = schedule.map(|schedule| Schedule { lineage, ..schedule });
-        // A stop must not give the record its extension, which shuts out older programs.
-        if schedule.is_some() || next.extension.is_some() {
-            next.extension.get_or_insert_default().backups = schedule;
-        }
+        next.extension.get_or_insert_default().backups = schedule;
         Ok(next)
     }
 }

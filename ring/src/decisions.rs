@@ -31,8 +31,6 @@ impl ClusterRecord {
             return false;
         };
         table.decisions = Some(std::mem::replace(&mut self.table_id_next, TableId(next)));
-        // Older replicas would ignore intents.
-        self.extension.get_or_insert_default();
         self.renew_hidden_tables();
         true
     }

@@ -4,10 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::assignment::FIRST_CONFIGURATION;
 use crate::{ClusterRecord, Table, TableId};
 
-/// The oldest version of both protocols in which a table knows who has chosen its N.
-pub const GROWTH_SINCE: u16 = 9;
 /// The N of a table for which nobody names one, if the cluster has as many members.
 pub const REPLICAS_DEFAULT: u8 = 3;
 /// The N in a request to create a table that leaves the choice to the nodes.
@@ -38,7 +37,7 @@ impl Table {
 impl ClusterRecord {
     /// The N of a new table for which nobody names one. Members that are to leave do not count.
     pub fn default_replicas(&self) -> u8 {
-        let leaving = self.layout.as_ref().map_or(0, |it| it.leaving.len() + it.dead.len());
+        let leaving = self.layout().leaving.len() + self.layout().dead.len();
         let staying = u8::try_from(self.members.len().saturating_sub(leaving));
         staying.unwrap_or(u8::MAX).clamp(1, REPLICAS_DEFAULT)
     }
@@ -49,15 +48,20 @@ impl ClusterRecord {
         let may_be_unchosen = match table.replica_choice {
             ReplicaChoice::User => false,
             ReplicaChoice::Nobody | ReplicaChoice::Cancelled => true,
-            // Without a layout, the cluster has always had these members.
             ReplicaChoice::Unknown => {
-                self.layout.is_some() && !table.is_rescaled && table.datacenters.is_empty()
+                self.may_have_grown() && !table.is_rescaled && table.datacenters.is_empty()
             }
         };
         // From its second stage on, a rescaling gives the table the greater of both numbers.
         let running = self.rescaling().filter(|it| it.table == table.id && it.is_apart());
         let replicas = running.map_or(table.replicas_max(), |it| it.from.most);
         may_be_unchosen && replicas < self.default_replicas()
+    }
+
+    /// Whether members may have joined since the cluster was created. Their moves change configuration numbers.
+    fn may_have_grown(&self) -> bool {
+        let has_moved = || self.configurations.iter().any(|it| *it != FIRST_CONFIGURATION);
+        self.layout.as_ref().is_some_and(|it| !it.joining.is_empty() || has_moved())
     }
 
     /// The tables whose growth can begin now.

@@ -20,9 +20,8 @@
 //! **Configuration numbers.** The number of a virtual node grows by one when a joint configuration begins or ends.
 //! Changes of joint configurations name the number, so an outdated one has no effect.
 //!
-//! **Wide rows.** Without a [`Layout`], a table whose N exceeds the length of a row has replicas from the next rows.
-//! The first membership change makes each row as long as the greatest N, with the same replicas in the same order. From
-//! then on, the replicas of a virtual node depend on its own row only, and a move elsewhere cannot change them.
+//! **Wide rows.** Each row is as long as the greatest N. So the replicas of a virtual node depend on its own row only, and a move
+//! elsewhere cannot change them. [`ClusterRecord::reshaped`] widens the rows of earlier releases.
 //!
 //! **Racks.** For each N in use, plans and new tables make the first N seats of a row as even over the racks as they can
 //! ([`ClusterRecord::rack_counts`]). Moves out of a rack go before moves into it ([`ClusterRecord::is_next`]).
@@ -106,11 +105,10 @@ pub struct Layout {
     /// it stays.
     #[serde(default)]
     pub is_separate: bool,
-    /// The changes of tables' N that have not ended, in the order in which they run. Only programs with version 7 of the
-    /// protocols can read a layout that has any.
+    /// The changes of tables' N that have not ended, in the order in which they run.
     #[serde(default)]
     pub rescalings: Vec<Rescaling>,
-    /// The seats that may lack fragments. Like `rescalings`, they need version 7 of the protocols.
+    /// The seats that may lack fragments.
     #[serde(default)]
     pub marks: Marks,
 }
@@ -230,6 +228,21 @@ pub enum Change {
 }
 
 impl Layout {
+    /// The layout of a cluster in one datacenter whose members have never changed.
+    pub(crate) const NONE: &Self = &Self {
+        recovered: Vec::new(),
+        roster: Epoch(0),
+        former: Vec::new(),
+        staged: Vec::new(),
+        joining: Vec::new(),
+        leaving: Vec::new(),
+        dead: Vec::new(),
+        moves: Vec::new(),
+        is_separate: false,
+        rescalings: Vec::new(),
+        marks: Marks::new(),
+    };
+
     /// Whether a member is to leave, alive or dead. Such a member gets no seats.
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.leaving.binary_search(&node).is_ok() || self.is_dead(node)

@@ -65,12 +65,12 @@ pub use odd_characters::odd_character_hint;
 pub use ordered::{Bucket, Companion, OrderError};
 pub use placement::{DatacentersError, Placement};
 pub use quorum::{Quorum, QuorumError, QuorumPart};
-pub use quota::{PREFIX_QUOTAS_SINCE, Quota, QuotaChange, SharedQuotas};
+pub use quota::{Quota, QuotaChange, SharedQuotas};
 pub use record::{
-    ClusterRecord, Extension, JointLists, Preference, REPLICAS_MAX, RecordError, VOTERS_MAX,
-    voter_count,
+    ClusterRecord, Extension, JointLists, PREVIOUS_VERSION, Preference, REPLICAS_MAX, RecordError,
+    VERSION, VOTERS_MAX, voter_count,
 };
-pub use renaming::{RENAMING_SINCE, Renaming, RenamingError};
+pub use renaming::{Renaming, RenamingError};
 pub use replicas::Replicas;
 pub use shards::{SEATS_WANTED, ShardCount, ShardCountError, ShardId, Shards};
 pub use size_text::bytes_text;

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Grant, TENANTS_SINCE};
+use crate::access::Grant;
 use crate::{ClusterRecord, Table, TableId, TableSchema};
 
-/// The oldest version of both protocols with quotas for prefixes.
-pub const PREFIX_QUOTAS_SINCE: u16 = 9;
 /// Maximum number of quotas that outlive their tables.
 const KEPT_MAX: usize = 1_024;
 /// A full table takes data again below this share of its limit, in percent. Without the gap, a table near its limit would change the
@@ -105,8 +103,7 @@ impl ClusterRecord {
         if !dropped.quota.is_set() || is_interim {
             return;
         }
-        self.require_version(TENANTS_SINCE);
-        let kept = &mut self.extension.get_or_insert_default().quotas;
+        let kept = &mut self.extension_mut().quotas;
         if kept.len() >= KEPT_MAX {
             // By copies and new names, a tenant can leave any number of quotas. So the oldest of the most similar names goes, and
             // not one of another tenant.
@@ -222,7 +219,7 @@ mod tests {
         for change in changes {
             record = record.with_access(&change, WallTime(0)).unwrap();
         }
-        assert_eq!(record.version(), PREFIX_QUOTAS_SINCE);
+        assert!(record.is_upgraded());
         let [whole, shown] = [record.clone(), record.for_clients()]
             .map(|it| rmp_serde::from_slice::<ClusterRecord>(&rmp_serde::to_vec(&it).unwrap()));
         assert_eq!(whole.unwrap(), record);

@@ -10,11 +10,13 @@
 
 mod clients;
 mod encoding;
+mod upgrade;
 
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
+pub use self::upgrade::{PREVIOUS_VERSION, VERSION};
 use crate::access::Access;
 use crate::backup::Schedule;
 use crate::holds::Holds;
@@ -67,17 +69,15 @@ pub struct ClusterRecord {
     /// member does not know its earlier votes, so it votes again only after a record has its new incarnation.
     #[serde(default)]
     pub incarnations: Vec<(NodeId, u64)>,
-    /// The state of membership changes. Absent until the first one: then the record has the same bytes as in versions
-    /// without this field.
+    /// The state of membership changes. The records of clients lack it, and so may those that an earlier release has stored.
     #[serde(default)]
     pub layout: Option<Layout>,
-    /// What only programs with version 7 of the protocols can read. Absent until the first access rule or the first schema
-    /// of a table. Older programs refuse a record with this field, so they cannot lose a schema that they do not know.
+    /// What concerns only nodes and operators. It is absent in the same records as the layout may be.
     #[serde(default)]
     pub extension: Option<Box<Extension>>,
 }
 
-/// The parts of the cluster record that version 7 of the protocols has added.
+/// The parts of the cluster record that clients do not get.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 pub struct Extension {
     /// Roles, access tokens and revocations.
@@ -94,32 +94,12 @@ pub struct Extension {
     /// The number of shards, and the incarnations of single ones.
     #[serde(default)]
     pub shards: crate::Shards,
-    /// The peer protocol that all members must speak, if that is a later one than 7; otherwise 0.
+    /// See [`ClusterRecord::version`]. Earlier releases have stored 0.
     #[serde(default)]
     pub version: u16,
     /// The quotas of dropped tables, oldest first. A new table with such a name gets the quota again.
     #[serde(default)]
     pub quotas: Vec<(String, crate::Quota)>,
-}
-
-impl Extension {
-    /// The oldest peer protocol that has the extension.
-    pub const SINCE: u16 = 7;
-}
-
-impl ClusterRecord {
-    /// The peer protocol that a node needs for this record's extension; 0 without one. Features up to this version wait for no member.
-    pub fn version(&self) -> u16 {
-        self.extension.as_ref().map_or(0, |it| it.version.max(Extension::SINCE))
-    }
-
-    /// Raises [`ClusterRecord::version`]. Nodes with an older protocol cannot be members afterwards.
-    pub fn require_version(&mut self, version: u16) {
-        if version >= Extension::SINCE && version > self.version() {
-            self.extension.get_or_insert_default().version =
-                if version > Extension::SINCE { version } else { 0 };
-        }
-    }
 }
 
 /// One entry of a preference list.
@@ -237,6 +217,16 @@ impl ClusterRecord {
             };
         };
         layout.check(self)
+    }
+
+    /// The state of membership changes; an empty one if the record has none.
+    pub fn layout(&self) -> &Layout {
+        self.layout.as_ref().unwrap_or(Layout::NONE)
+    }
+
+    /// The state of membership changes of a record that is [in shape](Self::is_in_shape).
+    pub fn layout_mut(&mut self) -> &mut Layout {
+        self.layout.get_or_insert_default()
     }
 
     /// Whether datacenters count separately: each has replicas of its own, and local levels ask one of them.

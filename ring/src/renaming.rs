@@ -16,9 +16,6 @@ use crate::{
     ClusterRecord, Quota, TABLES_MAX, Table, TableId, TableOptionsError, TableSchema, WallTime,
 };
 
-/// The oldest protocol, and the oldest version of the cluster record, in which names move and dropped tables are kept.
-pub const RENAMING_SINCE: u16 = 9;
-
 /// Maximum number of former names under which running clients still find a table.
 const FORMER_NAMES_MAX: usize = 8;
 
@@ -213,7 +210,7 @@ impl ClusterRecord {
             former_names.split_off(former_names.len().saturating_sub(FORMER_NAMES_MAX));
         table.predecessor = replaces.or(table.predecessor);
         self.take_name(&name);
-        self.require_version(RENAMING_SINCE);
+        self.upgrade();
         self.renew_hidden_tables();
         Ok(self)
     }

@@ -276,8 +276,10 @@ impl Table {
 /// often ("buggify" in FoundationDB).
 #[derive(Debug, Clone, PartialEq)]
 pub struct Rarities {
-    /// The version of the first cluster record; 0 as in a cluster of an earlier release.
-    pub first_version: u16,
+    /// Whether the first cluster record is upgraded. Otherwise new features wait at the gate, as in a cluster of the previous release.
+    pub begins_upgraded: bool,
+    /// Whether the first machine speaks the previous protocol until its first crash, which upgrades it.
+    pub has_previous_release: bool,
     /// Maximum number of operations that a node coordinates at the same time.
     pub operations_max: u32,
     /// Maximum number of requests that wait for the storage thread.
@@ -313,7 +315,8 @@ pub struct Rarities {
 impl Default for Rarities {
     fn default() -> Self {
         Self {
-            first_version: 0,
+            begins_upgraded: false,
+            has_previous_release: false,
             operations_max: 16_384,
             storage_requests_max: 32_768,
             read_patience_ms: 40,

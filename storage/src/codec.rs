@@ -172,11 +172,6 @@ pub fn encode(set: &SiblingSet) -> Bytes {
     out.freeze()
 }
 
-/// The encoded set of a replica that has seen every dot up to `base`: see [`SiblingSet::with_base`].
-pub fn with_base(encoded: &Bytes, base: HybridTime) -> Result<Bytes, CodecError> {
-    Ok(encode(&decode(encoded)?.with_base(base)))
-}
-
 /// Decodes a set; its values share the memory of `bytes`.
 pub fn decode(bytes: &Bytes) -> Result<SiblingSet, CodecError> {
     if bytes.is_empty() {

@@ -130,15 +130,7 @@ pub(crate) async fn run(
         result = conclude(&mut destinations).await.and(result);
     }
     destinations.abandon().await;
-    let report = Report {
-        tally: writer.tally,
-        seconds,
-        left_out,
-        has_items,
-        has_inexact_expiry: restoration.is_inexact(),
-        is_staged,
-        result,
-    };
+    let report = Report { tally: writer.tally, seconds, left_out, has_items, is_staged, result };
     report.show(arguments, options, output)
 }
 

@@ -6,14 +6,12 @@ mod creation;
 mod destinations;
 mod staging;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_client::{
-    Cause, ConflictPolicy, Context, Expiry, FailureCode, Key, Limits, Profile, Table, Throttling,
-    Value, WriteError,
+    Cause, ConflictPolicy, Context, Expiry, Key, Limits, Profile, Table, Throttling, Value,
+    WriteError,
 };
 
 use quoit_protocol::Backoff;
@@ -32,13 +30,6 @@ const ROUNDS_MAX: u32 = 4;
 /// For how long the write of a key is repeated while nodes refuse it as overloaded, and the pauses in between.
 const OVERLOAD_PATIENCE: Duration = Duration::from_secs(10 * 60);
 const OVERLOAD_PAUSES: Backoff = Backoff::new(100, 5_000);
-/// Maximum difference of two times of expiry that count as equal if the nodes do not know exact times.
-const INEXACT_MS_MAX: u64 = 60_000;
-
-/// What [`Restoration::is_inexact`] means for the user.
-pub const INEXACT_EXPIRY: &str = "some nodes run an older version, which knows no exact times of expiry: values may \
-     expire some milliseconds late, and values that never expired got the default time to live of the table, if it has \
-     one; to correct this, upgrade all nodes and run the same command again";
 
 /// The warning for a `register` table that gets earlier values.
 pub const COUNTERS_GO_BACK: &str = "warning: counters in register tables go back to their earlier values, and hand out \
@@ -61,21 +52,16 @@ impl StoredValue {
     }
 }
 
-/// Writes the values of keys into a table. Clones share what they have learned about the nodes.
+/// Writes the values of keys into a table.
 #[derive(Debug, Clone)]
 pub struct Restoration {
     table: Table,
-    nodes: Arc<KnownNodes>,
+    nodes: KnownNodes,
 }
 
-/// What the writes have shown about the nodes.
-#[derive(Debug, Default)]
+/// What the writes must know about the nodes.
+#[derive(Debug, Clone, Default)]
 struct KnownNodes {
-    /// Whether a node has refused a time of expiry, because its version knows only times to live. All later values are
-    /// then written with a time to live.
-    are_older: AtomicBool,
-    /// Whether the expiry of a value is not exactly what it should be.
-    is_inexact: AtomicBool,
     /// How far the clock of this machine is ahead of the nodes.
     lead_ms: u64,
     limits: Limits,
@@ -84,8 +70,6 @@ struct KnownNodes {
 /// The table that is written to: one in a cluster or, in tests, one in memory.
 trait Target: Sync {
     fn keeps_siblings(&self) -> bool;
-
-    fn default_ttl_ms(&self) -> Option<u64>;
 
     /// Reads the values of a key, and the context that covers them.
     fn get(
@@ -105,10 +89,6 @@ trait Target: Sync {
 impl Target for Table {
     fn keeps_siblings(&self) -> bool {
         self.definition().options.policy == ConflictPolicy::Siblings
-    }
-
-    fn default_ttl_ms(&self) -> Option<u64> {
-        self.definition().options.ttl_ms
     }
 
     async fn get(&self, key: &Key) -> Result<(Vec<Value>, Context), WriteError> {
@@ -139,7 +119,7 @@ impl Restoration {
     /// Creates a restoration into this table, with the levels and other settings of the handle. Values expire by the clock of the
     /// nodes, which is `lead_ms` behind that of this machine.
     pub fn new(table: Table, lead_ms: u64, limits: Limits) -> Self {
-        Self { table, nodes: Arc::new(KnownNodes { lead_ms, limits, ..KnownNodes::default() }) }
+        Self { table, nodes: KnownNodes { lead_ms, limits } }
     }
 
     /// The table.
@@ -150,11 +130,6 @@ impl Restoration {
     /// Whether the table keeps siblings. Otherwise a key can have only one value.
     pub fn keeps_siblings(&self) -> bool {
         Target::keeps_siblings(&self.table)
-    }
-
-    /// Whether the expiry of a value is not exact, because a node runs an older version. See [`INEXACT_EXPIRY`].
-    pub fn is_inexact(&self) -> bool {
-        self.nodes.is_inexact.load(Ordering::Relaxed)
     }
 
     /// Replaces the values of a key by these, without those that have expired. Without `reads_first`, a table that
@@ -222,7 +197,7 @@ impl KnownNodes {
             let mut context = Context::none();
             if reads_first {
                 let (held, covering) = table.get(key).await?;
-                if !covering.is_partial() && self.are_same(&held, &values) {
+                if !covering.is_partial() && are_same(&held, &values) {
                     return Ok(round > 0);
                 }
                 if table.keeps_siblings() {
@@ -243,7 +218,7 @@ impl KnownNodes {
                 // limit. If there are that many, only the last one replaces anything, so that a refusal loses no value.
                 let replaces = !self.are_too_many(&values) || index + 1 == values.len();
                 let context = if replaces { context.clone() } else { Context::none() };
-                let may_be_there_twice = self.put(table, key, value, &context).await?;
+                let may_be_there_twice = table.put(key, value.clone(), &context).await?;
                 is_done &= !may_be_there_twice;
             }
             if is_done || !table.keeps_siblings() {
@@ -253,55 +228,21 @@ impl KnownNodes {
         }
         Ok(true)
     }
+}
 
-    /// Writes a value with its exact expiry or, if a node is too old to know it, with the nearest one that it knows.
-    async fn put(
-        &self,
-        table: &impl Target,
-        key: &Key,
-        value: &StoredValue,
-        context: &Context,
-    ) -> Result<bool, WriteError> {
-        if !self.are_older.load(Ordering::Relaxed) {
-            match table.put(key, value.clone(), context).await {
-                Err(WriteError::Refused { code: FailureCode::Protocol, .. }) => {
-                    self.are_older.store(true, Ordering::Relaxed);
-                }
-                result => return result,
-            }
-        }
-        let nodes_ms = now_ms().saturating_sub(self.lead_ms);
-        let (expiry, is_exact) = match value.expiry {
-            Expiry::AtMs(at_ms) => (Expiry::AfterMs(at_ms.saturating_sub(nodes_ms).max(1)), false),
-            Expiry::Never => (Expiry::TableDefault, table.default_ttl_ms().is_none()),
-            Expiry::TableDefault | Expiry::AfterMs(_) => (value.expiry, true),
-        };
-        let nearest = StoredValue { bytes: value.bytes.clone(), expiry };
-        let result = table.put(key, nearest, context).await;
-        if result.is_ok() && !is_exact {
-            self.is_inexact.store(true, Ordering::Relaxed);
-        }
-        result
-    }
-
-    /// Whether a key holds exactly these values, in any order.
-    fn are_same(&self, held: &[Value], wanted: &[StoredValue]) -> bool {
-        let difference_ms_max =
-            if self.are_older.load(Ordering::Relaxed) { INEXACT_MS_MAX } else { 0 };
-        let expires_as = |held: &Value, wanted: &StoredValue| match (wanted.expiry, held.expires) {
-            (Expiry::Never, None) => true,
-            (Expiry::AtMs(at_ms), Some(expires)) => {
-                at_ms.abs_diff(expires.wall().0) <= difference_ms_max
-            }
-            // A time to live begins anew with each write.
-            _ => false,
-        };
-        let mut left: Vec<&Value> = held.iter().collect();
-        wanted.iter().all(|wanted| {
-            let is_it = |held: &&Value| held.bytes == wanted.bytes && expires_as(held, wanted);
-            left.iter().position(is_it).map(|at| left.swap_remove(at)).is_some()
-        }) && left.is_empty()
-    }
+/// Whether a key holds exactly these values, in any order.
+fn are_same(held: &[Value], wanted: &[StoredValue]) -> bool {
+    let expires_as = |held: &Value, wanted: &StoredValue| match (wanted.expiry, held.expires) {
+        (Expiry::Never, None) => true,
+        (Expiry::AtMs(at_ms), Some(expires)) => at_ms == expires.wall().0,
+        // A time to live begins anew with each write.
+        _ => false,
+    };
+    let mut left: Vec<&Value> = held.iter().collect();
+    wanted.iter().all(|wanted| {
+        let is_it = |held: &&Value| held.bytes == wanted.bytes && expires_as(held, wanted);
+        left.iter().position(is_it).map(|at| left.swap_remove(at)).is_some()
+    }) && left.is_empty()
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ impl Answers {
         nodes: impl IntoIterator<Item = NodeId>,
         action: &SnapshotAction,
     ) -> Self {
-        let ask = |node| ask_node(client, node, action);
+        let ask = |node| client.snapshots(node, action.clone());
         let mut answers = Self::default();
         for (node, answer) in ask_nodes(nodes, ANSWER_TIMEOUT, ask).await {
             let why = match answer {
@@ -152,22 +152,6 @@ impl Answers {
         for (node, why) in &self.silent {
             note(&format!("{node}: {why}"));
         }
-    }
-}
-
-/// Asks one node. If it is too old for ids, it makes its part of a snapshot without one.
-async fn ask_node(
-    client: &Client,
-    node: NodeId,
-    action: &SnapshotAction,
-) -> Result<NodeSnapshots, StatusError> {
-    match (client.snapshots(node, action.clone()).await, action) {
-        (Err(error), SnapshotAction::CreateWithId { name, .. })
-            if error.refusal().is_some_and(|(code, _)| code == FailureCode::Protocol) =>
-        {
-            client.snapshots(node, SnapshotAction::Create { name: name.clone() }).await
-        }
-        (answer, _) => answer,
     }
 }
 

@@ -143,7 +143,7 @@ impl Table {
             let Answer::Got(got) = asked.await?.answer else {
                 unreachable!("the session has checked the kind")
             };
-            // An older node sends the whole value. A slice would keep all of it in memory.
+            // A node may send the whole value. A slice would keep all of it in memory.
             Ok(Held(got).value().and_then(|value| match value.len() == bytes.len() {
                 true => Some(value),
                 false => value.get(bytes).map(Bytes::copy_from_slice),

@@ -2,15 +2,12 @@
 
 use std::fmt;
 
-use quoit_ring::access::{Access, AccessChange, TENANTS_SINCE};
-use quoit_ring::{Epoch, NodeId, PREFIX_QUOTAS_SINCE};
+use quoit_ring::access::{Access, AccessChange};
+use quoit_ring::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
-
-/// The oldest client protocol with these requests, and with [`quoit_ring::Extension`] in records.
-pub const ACCESS_SINCE: u16 = 7;
 
 /// Asks a node about access rules, or to change those of the cluster. Answered by [`AccessAnswer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,11 +24,6 @@ impl Describe for AskAccess {
     fn facts(&self) -> Facts<'_> {
         let is_write = matches!(self.action, AccessAction::Change(_));
         Facts {
-            version_min: match &self.action {
-                AccessAction::Change(change) if change.has_quotas() => PREFIX_QUOTAS_SINCE,
-                AccessAction::Change(change) if change.is_for_tenants() => TENANTS_SINCE,
-                _ => ACCESS_SINCE,
-            },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.

@@ -11,7 +11,6 @@ use crate::exchange::ExchangeStatus;
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::message::Key;
 use crate::rights::Need;
-use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Asks a node for its status and its current load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +21,6 @@ impl Describe for AskActivity {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(Need::Observe),
             repeat: Repeat::Never,
@@ -157,9 +155,6 @@ pub struct OperationActivity {
 }
 
 impl OperationActivity {
-    /// The first version of clients that get the operations of APIs. Older ones would add them to the other requests.
-    pub const APIS_SINCE: u16 = 7;
-
     /// Whether this is an operation of an API, such as DynamoDB's. The node carries it out by requests to the cluster, which
     /// are counted too. So a total must leave it out.
     pub fn is_of_api(&self) -> bool {

@@ -3,15 +3,12 @@
 //! Only nodes need the backup key and the credentials of the bucket: a node inspects the bucket for the operator. An
 //! inspection may take hours, so the client starts it with one request, and asks for its result with further ones.
 
-use quoit_ring::backup::{BackupChange, BackupTime, Destination, LINEAGE_SINCE, Schedule};
+use quoit_ring::backup::{BackupChange, BackupTime, Destination, Schedule};
 use quoit_ring::{Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Repeat, Target};
 use crate::rights::Need;
-
-/// The oldest client protocol with these requests.
-pub const BACKUPS_SINCE: u16 = 7;
 
 /// Name of the entry in [`NodeStatus::counters`](crate::status::NodeStatus::counters) with the time between scheduled
 /// backups. A node reports none of these entries while no backups are scheduled.
@@ -31,8 +28,6 @@ pub const BACKUP_PENDING: &str = "backup_pending";
 pub const BACKUP_UPLOADED_BYTES: &str = "backup_uploaded_bytes";
 /// Name of the entry with the number of the node's failed attempts since its start.
 pub const BACKUP_FAILURES: &str = "backup_failures";
-/// The first version of the protocol that has [`Inspection::ListFrom`].
-const LIST_FROM_SINCE: u16 = 8;
 
 /// Changes the schedule of backups. Answered by [`BackupAnswer`] once the change is decided.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +44,6 @@ impl Describe for ChangeBackups {
     fn facts(&self) -> Facts<'_> {
         let is_of_node = matches!(*self.change, BackupChange::Lineage(_));
         Facts {
-            version_min: if is_of_node { LINEAGE_SINCE } else { BACKUPS_SINCE },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.
@@ -89,13 +83,7 @@ impl Describe for AskBackups {
             | BackupQuestion::Lineage
             | BackupQuestion::Result(_) => None,
         };
-        let version_min = match self.question {
-            BackupQuestion::Lineage => LINEAGE_SINCE,
-            BackupQuestion::Start(_, Inspection::ListFrom(_)) => LIST_FROM_SINCE,
-            _ => BACKUPS_SINCE,
-        };
         Facts {
-            version_min,
             target: Target::Node,
             needs: Needs::Other(if audit.is_some() { Need::Operate } else { Need::Observe }),
             repeat: Repeat::Never,

@@ -17,20 +17,12 @@ use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 use crate::{Head, Key, Sibling, WriteId, Written};
 
-/// The oldest client protocol with changes.
-pub const CHANGES_SINCE: u16 = 6;
-/// The oldest client protocol with [`KeyAction::PutExpiring`], [`KeyAction::AddExpiring`] and [`AskTime`].
-pub const EXACT_CHANGES_SINCE: u16 = 7;
-/// The oldest client protocol with ordered tables and buckets.
-pub const ORDERED_SINCE: u16 = 7;
-/// The oldest client protocol with contexts that are [bound to an epoch](bind_context).
-const BOUND_SINCE: u16 = 8;
 /// For how long a node deletes by the rules in its cluster record after a majority of the voters has last had no later record, in
 /// milliseconds. A client that ends a rule outwaits this time if members are away.
 pub const RULES_LEASE_MS: u64 = 3_000;
-/// The counter in the status of each node that doubts the expiries of an ended attribute. Nodes of earlier releases lack it.
+/// A counter in the status of each node. Without it, clients of the previous release do not end the doubt about expiries.
 pub const DOUBTS_EXPIRIES: &str = "doubts_expiries";
-/// The first bytes of a context that is [bound to an epoch](bind_context). Nodes of earlier releases refuse such a context.
+/// The first bytes of a context that is [bound to an epoch](bind_context).
 const BOUND_CONTEXT: &[u8] = b"\xffepoch\xff\xff";
 
 /// Asks a node for its hybrid time, so that a change does not [begin](ChangeId::begun) long before it is sent. Answered
@@ -43,7 +35,6 @@ impl Describe for AskTime {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: EXACT_CHANGES_SINCE,
             target: Target::Node,
             needs: Needs::Other(Need::Connect),
             repeat: Repeat::Never,
@@ -74,7 +65,7 @@ pub struct ChangeKey {
     ///   again with a new id.
     pub is_repeated: bool,
     /// Whether the client has taken the steps that an ordered table or a bucket needs before this change. Otherwise nodes refuse a
-    /// change that [may create](may_create) a key there. Since [`ORDERED_SINCE`].
+    /// change that [may create](may_create) a key there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_listed: bool,
 }
@@ -135,11 +126,6 @@ impl Describe for ChangeKey {
             KeyAction::Keep => Label::Get,
         };
         Facts {
-            version_min: match &self.condition {
-                KeyCondition::Context(context) if context.starts_with(BOUND_CONTEXT) => BOUND_SINCE,
-                _ if self.is_listed => ORDERED_SINCE,
-                _ => self.action.version_min(),
-            },
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Write(self.head.table),
             // Nodes recognise the change by its id.
@@ -237,8 +223,7 @@ pub enum KeyAction {
     /// Changes nothing, and returns what the key holds. Nodes forward a read in this way if no majority of the
     /// replicas holds the same state.
     Keep,
-    /// Writes a value with an expiry that [`KeyAction::Put`] cannot state. Since client protocol 7, and in forwarded
-    /// changes since peer protocol 7.
+    /// Writes a value with an expiry that [`KeyAction::Put`] cannot state.
     PutExpiring {
         /// The value.
         value: Bytes,
@@ -281,14 +266,6 @@ impl KeyAction {
     /// Whether the action adds a number.
     pub fn adds(&self) -> bool {
         matches!(self, Self::Add(_) | Self::AddExpiring { .. })
-    }
-
-    /// The oldest client protocol that has this action.
-    pub fn version_min(&self) -> u16 {
-        match self {
-            Self::Put { .. } | Self::Delete | Self::Add(_) | Self::Keep => CHANGES_SINCE,
-            Self::PutExpiring { .. } | Self::AddExpiring { .. } => EXACT_CHANGES_SINCE,
-        }
     }
 
     /// The value that the action writes; `None` if the action brings none.

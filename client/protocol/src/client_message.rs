@@ -80,7 +80,7 @@ impl ClientRequest {
         }
     }
 
-    /// The request for a node before [`PARTS_SINCE`](crate::PARTS_SINCE), which cannot leave out bytes or keys.
+    /// The request that leaves out no bytes and no keys.
     #[must_use]
     pub fn for_everything(self) -> Self {
         match self {

@@ -4,11 +4,7 @@ use quoit_ring::{NodeId, ShardCount};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
-use crate::members::SHARDS_SINCE;
 use crate::rights::Need;
-
-/// The first client protocol with [`DisksAction::CheckSplit`].
-const CHECK_SPLIT_SINCE: u16 = 8;
 
 /// Asks a node about its data directories, or gives it an order about them. Answered at once, by [`Disks`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +37,6 @@ impl Describe for AskDisks {
         };
         let is_check = matches!(self.action, DisksAction::CheckSplit(_));
         Facts {
-            version_min: if is_check { CHECK_SPLIT_SINCE } else { SHARDS_SINCE },
             target: Target::Node,
             needs: Needs::Other(if audit.is_some() || is_check {
                 Need::Operate

@@ -6,18 +6,12 @@
 //! fixed limits.
 
 use bytes::Bytes;
-use quoit_items::Condition;
 use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::change::ChangeId;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::{Head, Key, Sibling, WriteId};
-
-/// The oldest client protocol with schemas and edits.
-pub const EDITS_SINCE: u16 = 7;
-/// The oldest protocol, of clients and of peers, with [`EditKey::attempt`].
-pub const ATTEMPTS_SINCE: u16 = 8;
 
 /// Edits one item. Answered by [`Edited`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,8 +26,7 @@ pub struct EditKey {
     pub id: ChangeId,
     /// As [`ChangeKey::is_repeated`](crate::change::ChangeKey::is_repeated).
     pub is_repeated: bool,
-    /// Whether a repeated edit is made if nothing tells whether it was made before. Before protocol 8, that holds only for
-    /// [plain](ItemEdit::is_plain) edits.
+    /// Whether a repeated edit is made if nothing tells whether it was made before.
     pub may_be_made_again: bool,
     /// Set if the edit is a call, which has receipts and fences. Each sending of the call has a greater number than those before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -113,14 +106,6 @@ impl EditKey {
         })
     }
 
-    /// Makes a call an ordinary edit, for nodes that have no fences. Only the key's list of changes can stop a late first attempt
-    /// there. A condition that always holds makes a plain one search this list.
-    pub fn do_without_fences(&mut self) {
-        if self.attempt.take().is_some() && !self.is_repeated && self.edit.is_plain() {
-            self.edit.condition = Condition::And(Vec::new()).encode().ok().map(Bytes::from);
-        }
-    }
-
     /// The id that the caller of [`EditKey::new`] has chosen, if any.
     pub fn chosen_id(&self) -> Option<ChangeId> {
         Some(self.id).filter(|id| id.write != WriteId::BLANK)
@@ -150,7 +135,6 @@ impl Describe for EditKey {
     fn facts(&self) -> Facts<'_> {
         let deletes = self.edit.action == EditAction::Delete;
         Facts {
-            version_min: EDITS_SINCE,
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Write(self.head.table),
             // Nodes recognise the edit by its id.

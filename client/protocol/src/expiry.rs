@@ -3,8 +3,6 @@
 use quoit_ring::HybridTime;
 use serde::{Deserialize, Serialize};
 
-use crate::version::PROTOCOL_VERSION_MIN;
-
 /// When a written value expires. The nodes judge it by the clock on which most of them agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Expiry {
@@ -27,15 +25,7 @@ impl From<Option<HybridTime>> for Expiry {
     }
 }
 
-/// The oldest client protocol in which a write can state this expiry.
-pub fn version_min(expiry: Expiry) -> u16 {
-    match expiry {
-        Expiry::TableDefault | Expiry::AfterMs(_) => PROTOCOL_VERSION_MIN,
-        Expiry::Never | Expiry::AtMs(_) => 6,
-    }
-}
-
-/// The fields `ttl_ms` and `expiry` of a [`Write`]. The second one is left at its default if client protocol 5 can
+/// The fields `ttl_ms` and `expiry` of a [`Write`]. The second one is left at its default if the first one can
 /// state the expiry. [`Write::stated_expiry`] is the reverse.
 ///
 /// [`Write`]: crate::Write

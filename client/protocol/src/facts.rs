@@ -33,8 +33,6 @@ pub trait Describe {
 /// The facts about a request. There is no default: each one must be stated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facts<'a> {
-    /// The oldest client protocol that has the request. An older node would close the connection.
-    pub version_min: u16,
     /// The nodes that can answer.
     pub target: Target<'a>,
     /// The permission that the client needs.

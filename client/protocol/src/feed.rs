@@ -12,9 +12,6 @@ pub use self::cursor::{Cursor, ParseCursorError};
 pub use self::page::{KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane};
 use crate::{Key, Sibling};
 
-/// The oldest client protocol that has feeds and indexes.
-pub const TRACKING_SINCE: u16 = 7;
-
 /// What has happened to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EventKind {

@@ -51,9 +51,8 @@ pub struct Vacancy {
     pub applicant: Applicant,
     /// The genesis that is durable at the node.
     pub genesis: Option<ClusterRecord>,
-    /// `None` if the node or the command is of a release before [`Abilities::SINCE`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub abilities: Option<Abilities>,
+    /// What the node can run.
+    pub abilities: Abilities,
 }
 
 /// What an empty node can run.
@@ -63,11 +62,6 @@ pub struct Abilities {
     pub version: u16,
     /// The number of shards that fits its cores and disks.
     pub shards: ShardCount,
-}
-
-impl Abilities {
-    /// The oldest client protocol with this part of a [`Vacancy`].
-    pub const SINCE: u16 = 8;
 }
 
 /// What the command has found at one address.
@@ -212,11 +206,12 @@ impl Founder {
                 .map_err(|error| error.to_string())?;
         numbered().for_each(|(id, applicant)| record.names_mut().set(id, applicant.naming()));
         let abilities = || nodes.values().map(|(_, vacancy)| vacancy.abilities);
-        let fitting = abilities().map(|it| Some(it?.shards)).min().flatten();
+        let fitting = abilities().map(|it| it.shards).min();
         record.begin_with_shards(self.shards.or(fitting).unwrap_or(ShardCount::ONE));
-        record
-            .require_version(abilities().map(|it| Some(it?.version)).min().flatten().unwrap_or(0));
-        Ok(record)
+        if abilities().all(|it| it.version >= quoit_ring::VERSION) {
+            record.upgrade();
+        }
+        Ok(record.reshaped())
     }
 }
 

@@ -28,9 +28,6 @@ pub const BODY_BYTES_MAX: usize = 17 << 20;
 /// Maximum length of a body on the shared stream. A longer frame goes on another stream, so that it does not
 /// delay others.
 pub const SHARED_STREAM_BODY_BYTES_MAX: usize = 64 << 10;
-/// The oldest protocol, of clients and of peers, in which a node reads several such frames from one stream. It allows few streams at a
-/// time, so with one for each frame, the sender waits for round trips.
-pub const FRAME_SERIES_SINCE: u16 = 8;
 
 /// A decoded frame, whose body is still encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]

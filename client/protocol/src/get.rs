@@ -7,7 +7,6 @@ use quoit_ring::{HybridTime, Token};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
-use crate::version::PROTOCOL_VERSION_MIN;
 use crate::{Head, Key, Seen, value_checksum};
 
 /// Reads one key.
@@ -27,7 +26,6 @@ impl Describe for Get {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Read(self.head.table),
             repeat: Repeat::Hedged,
@@ -46,8 +44,7 @@ impl Describe for Get {
     }
 }
 
-/// Like a [`Get`], but the answer has only some bytes of each value, with a checksum of their own. A node before protocol 8 is sent
-/// the plain request, and answers with whole values.
+/// Like a [`Get`], but the answer has only some bytes of each value, with a checksum of their own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetPart {
     /// The read.

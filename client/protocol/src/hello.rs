@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::facts::{Describe, Facts, Needs, Repeat, Target};
 use crate::record::SharedRecord;
 use crate::rights::Need;
-use crate::version::PROTOCOL_VERSION_MIN;
+use crate::version::{PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 
 /// The first message of a client on a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,12 +22,24 @@ pub struct Hello {
     pub client: String,
 }
 
+impl Hello {
+    /// Why a node of this release cannot talk to the client, and what to do; `None` if they have a protocol in common.
+    pub fn mismatch(&self) -> Option<String> {
+        let Self { version_min, version_max, .. } = *self;
+        (version_min > PROTOCOL_VERSION || version_max < PROTOCOL_VERSION_MIN).then(|| {
+            format!(
+                "this node speaks client protocol {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, the client {version_min} to \
+                 {version_max}: use the command or the library of this node's version"
+            )
+        })
+    }
+}
+
 impl Describe for Hello {
     type Answer = Box<Welcome>;
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(Need::Connect),
             repeat: Repeat::Never,
@@ -52,7 +64,7 @@ pub struct Welcome {
     /// The node's limits.
     pub limits: Limits,
     /// The UDP ports of the node's shards 1, 2, ...; empty if the node has one shard. Every port accepts every request, but the port
-    /// of the request's shard saves a step inside the node. Only for clients of version 7 or later: older ones refuse the field.
+    /// of the request's shard saves a step inside the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shard_ports: Vec<u16>,
 }

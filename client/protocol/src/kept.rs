@@ -1,6 +1,6 @@
 //! The list of dropped tables that can still be restored. The cluster record that clients get lacks them.
 
-use quoit_ring::{Epoch, RENAMING_SINCE, Table};
+use quoit_ring::{Epoch, Table};
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
@@ -18,7 +18,6 @@ impl Describe for AskKeptTables {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: RENAMING_SINCE,
             target: Target::Node,
             needs: Needs::Other(Need::Connect),
             repeat: Repeat::Hedged,

@@ -51,13 +51,13 @@ pub use page::{
     Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, ScanFolders,
     SpanPage,
 };
-pub use record::{AskNewerRecord, AskRecord, NEWER_RECORD_SINCE, RecordAnswer, SharedRecord};
+pub use record::{AskNewerRecord, AskRecord, RecordAnswer, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair, RunScrub};
 pub use seen::Seen;
 pub use status::AskStatus;
 pub use table_change::{ChangeTables, TableChange};
 pub use trace::{Stage, StageKind, TraceId, TraceIdError, Traced};
-pub use version::{ALPN_CLIENT, PARTS_SINCE, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
+pub use version::{ALPN_CLIENT, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN};
 pub use write::{Write, WriteId, Written};
 
 use quoit_ring::Token;

@@ -9,18 +9,9 @@ use quoit_ring::layout::{
 use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, ShardCount, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::change::ORDERED_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 
-/// The oldest client protocol with these requests.
-pub const MEMBERS_SINCE: u16 = 6;
-/// The oldest client protocol with [`MembersChange::Claim`] and [`MembersChange::ApplyInstead`].
-pub const NAMES_SINCE: u16 = 7;
-/// The oldest client protocol with changes of a table's N, in requests and in the layout of a record.
-pub const RESCALINGS_SINCE: u16 = 7;
-/// The oldest client protocol with shards.
-pub const SHARDS_SINCE: u16 = 7;
 /// The request number of a [`RecordAnswer`](crate::RecordAnswer) that a node sends without a request. When members have
 /// joined or left, each node sends the record to all its clients in this way. Otherwise, after enough changes, an idle
 /// client might know no member any more. Older clients ignore such an answer.
@@ -37,7 +28,6 @@ impl Describe for AskMembers {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: MEMBERS_SINCE,
             target: Target::Node,
             needs: Needs::Other(Need::Observe),
             repeat: Repeat::Hedged,
@@ -62,13 +52,6 @@ impl Describe for ChangeMembers {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: match self.change {
-                MembersChange::StageReplicas(..) | MembersChange::Rescale(_) => RESCALINGS_SINCE,
-                MembersChange::Claim(_) | MembersChange::ApplyInstead(_) => NAMES_SINCE,
-                MembersChange::Shards(_) => SHARDS_SINCE,
-                MembersChange::Rebuilt(_) => ORDERED_SINCE,
-                _ => MEMBERS_SINCE,
-            },
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition could undo what another operator has done meanwhile.

@@ -4,15 +4,8 @@ use bytes::Bytes;
 use quoit_ring::{HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
-use crate::change::ORDERED_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
-use crate::version::PROTOCOL_VERSION_MIN;
 use crate::{Head, Key, Sibling};
-
-/// The oldest client protocol that has [`ScanDescending`].
-const DESCENDING_SINCE: u16 = 7;
-/// The oldest client protocol that has [`ExportSpan`].
-const SPANS_SINCE: u16 = 7;
 
 /// Reads a page of one partition key's items, ascending by sort key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +27,6 @@ impl Describe for Scan {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Partition(&self.head, &self.partition),
             needs: Needs::Read(self.head.table),
             repeat: Repeat::Hedged,
@@ -55,7 +47,7 @@ impl Describe for Scan {
 }
 
 /// Reads a page of the same range as a [`Scan`], but descending by sort key: the page begins with the last item before
-/// `to`. The request for the next page has the sort key of [`Page::after`] as its `to`. Since protocol 7.
+/// `to`. The request for the next page has the sort key of [`Page::after`] as its `to`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ScanDescending(pub Scan);
@@ -64,7 +56,7 @@ impl Describe for ScanDescending {
     type Answer = Page;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: DESCENDING_SINCE, ..self.0.facts() }
+        self.0.facts()
     }
 
     fn blank(&mut self) -> Blank<'_> {
@@ -77,8 +69,7 @@ impl Describe for ScanDescending {
 }
 
 /// Like a [`Scan`], but for a sample of the keys. Sort keys that are equal up to and including a delimiter are a **folder**. The page has
-/// each key that is in no folder, and at least one key of each folder. Values are left out, and a key may have been deleted. A node
-/// before protocol 8 is sent the plain request.
+/// each key that is in no folder, and at least one key of each folder. Values are left out, and a key may have been deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanFolders {
     /// The range.
@@ -120,7 +111,6 @@ impl Describe for Export {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Vnode(&self.head),
             needs: Needs::Read(self.head.table),
             repeat: Repeat::Hedged,
@@ -140,7 +130,7 @@ impl Describe for Export {
 }
 
 /// Like an [`Export`], but reads only keys, and repairs no replica. So a key may be listed although its write is undecided, or has
-/// reached too few replicas. Since protocol 7.
+/// reached too few replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ExportKeys(pub Export);
@@ -149,7 +139,7 @@ impl Describe for ExportKeys {
     type Answer = KeyPage;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: ORDERED_SINCE, ..self.0.facts() }
+        self.0.facts()
     }
 
     fn blank(&mut self) -> Blank<'_> {
@@ -173,7 +163,7 @@ pub struct KeyPage {
 }
 
 /// Reads a page of a run of virtual nodes, for the export of a table or a global index with few items. The answer goes on past
-/// the first virtual node only if that has hardly any. Since protocol 7.
+/// the first virtual node only if that has hardly any.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExportSpan {
     /// The table, the first virtual node, and the key in it after which the page begins.
@@ -188,7 +178,7 @@ impl Describe for ExportSpan {
     type Answer = Box<SpanPage>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: SPANS_SINCE, ..self.export.facts() }
+        self.export.facts()
     }
 
     fn blank(&mut self) -> Blank<'_> {

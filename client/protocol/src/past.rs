@@ -1,7 +1,7 @@
 //! Reads of the values that a table had at a point in time (`internals/history.md`). Only the job of a restore makes them.
 
 use bytes::Bytes;
-use quoit_ring::tracking::{HISTORY_SINCE, Restore};
+use quoit_ring::tracking::Restore;
 use quoit_ring::{Epoch, HybridTime, TableId, WallTime};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize, Serializer};
@@ -13,7 +13,7 @@ use crate::{Head, Key};
 /// other key. So a delayed write of the job never undoes the work of a user.
 pub const RESTORING_CONTEXT: &[u8] = b"\xffrestoring\xff";
 
-/// Reads a part of a table's past. Since protocol 8.
+/// Reads a part of a table's past.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadPast {
     /// Common fields, with the source of the restore. The level does not matter.
@@ -101,7 +101,6 @@ impl Describe for ReadPast {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: HISTORY_SINCE,
             target: match &self.part {
                 PastPart::Keys(_) => Target::Vnode(&self.head),
                 PastPart::Key(Key { partition, .. }) | PastPart::Batch { partition, .. } => {

@@ -8,8 +8,6 @@ use quoit_ring::{Quota, Table, TableId, bytes_text};
 
 use crate::{ClientRequest, ClientResponse, Failure, FailureCode, Item, Key, Page, Sibling};
 
-/// The oldest client protocol with quotas.
-pub const QUOTAS_SINCE: u16 = 7;
 /// A request costs one unit, and one more for each this many bytes.
 pub const UNIT_BYTES: usize = 16 << 10;
 /// The first words of [`lag_message`]. They are part of the protocol, and begin with those of [`Exceeded::Rate`].

@@ -11,7 +11,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::facts::{Describe, Facts, Needs, Repeat, Target};
 use crate::message::decode;
 use crate::rights::Need;
-use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Asks for the cluster record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +21,6 @@ impl Describe for AskRecord {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(Need::Connect),
             repeat: Repeat::Hedged,
@@ -32,9 +30,6 @@ impl Describe for AskRecord {
         }
     }
 }
-
-/// The oldest client protocol with [`AskNewerRecord`].
-pub const NEWER_RECORD_SINCE: u16 = 8;
 
 /// Like [`AskRecord`], but the answer has no record unless the node follows a newer one than the client. With many tables, the
 /// record takes milliseconds to send and to decode. A node without a record refuses the request.
@@ -48,7 +43,7 @@ impl Describe for AskNewerRecord {
     type Answer = Box<RecordAnswer>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: NEWER_RECORD_SINCE, ..AskRecord {}.facts() }
+        AskRecord {}.facts()
     }
 }
 
@@ -246,7 +241,7 @@ pub(crate) mod tests {
             let released: ReleasedRecord = decode(&shared.encoded).expect("a record");
             assert!(released.has_valid_tables());
             let read: ClusterRecord = decode(&shared.encoded).expect("a record");
-            assert_eq!((read.check(), read.needs_version_7()), (Ok(()), false));
+            assert_eq!(read.check(), Ok(()));
             assert_eq!(read, record.for_clients());
         }
     }

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::rights::Need;
 use crate::status::NodeStatus;
-use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Accepts that lost data of a node cannot be restored. The node's replicas count again at once. Acknowledged
 /// writes that the other replicas have lost as well are then gone for good. Answered by the node's status.
@@ -21,7 +20,6 @@ impl Describe for AcceptLoss {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             // A repetition would accept a later loss too.
@@ -40,9 +38,6 @@ impl Describe for AcceptLoss {
     }
 }
 
-/// The oldest client protocol with [`RunScrub`].
-const RUN_SCRUB_SINCE: u16 = 8;
-
 /// Has a node verify all its files and keys now. Answered by the node's status, in which the pass has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunScrub {}
@@ -52,7 +47,6 @@ impl Describe for RunScrub {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: RUN_SCRUB_SINCE,
             target: Target::Node,
             needs: Needs::Other(Need::Operate),
             repeat: Repeat::Never,
@@ -83,7 +77,6 @@ impl Describe for AskRepair {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(if self.run { Need::Operate } else { Need::Observe }),
             repeat: Repeat::Never,

@@ -30,16 +30,11 @@ pub struct AskTable {
     pub name: String,
 }
 
-impl AskTable {
-    /// The oldest client protocol with this request.
-    pub const SINCE: u16 = 9;
-}
-
 impl Describe for AskTable {
     type Answer = Box<RecordAnswer>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: Self::SINCE, label: Some(Label::Status), ..AskRecord {}.facts() }
+        Facts { label: Some(Label::Status), ..AskRecord {}.facts() }
     }
 
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {

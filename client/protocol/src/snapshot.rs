@@ -8,11 +8,6 @@ use serde::{Deserialize, Serialize};
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::rights::Need;
 
-/// The oldest client protocol with [`SnapshotAction::CreateWithId`] and [`AskOrigins`].
-pub const SNAPSHOT_IDS_SINCE: u16 = 7;
-/// The oldest client protocol with [`AskPartGaps`].
-const PART_GAPS_SINCE: u16 = 8;
-
 /// Any request about snapshots, as a node's core passes it to its driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotQuestion {
@@ -43,7 +38,6 @@ impl Describe for AskSnapshots {
             SnapshotAction::Delete { .. } => (Need::Operate, Some("delete_snapshot")),
         };
         Facts {
-            version_min: self.action.version_min(),
             target: Target::Node,
             needs: Needs::Other(need),
             repeat: Repeat::Never,
@@ -88,16 +82,6 @@ pub enum SnapshotAction {
     },
 }
 
-impl SnapshotAction {
-    /// The oldest client protocol that has this action.
-    pub fn version_min(&self) -> u16 {
-        match self {
-            Self::List | Self::Create { .. } | Self::Delete { .. } => crate::PROTOCOL_VERSION_MIN,
-            Self::CreateWithId { .. } => SNAPSHOT_IDS_SINCE,
-        }
-    }
-}
-
 /// Asks a node to which snapshots its parts belong. Answered by [`Origins`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AskOrigins {}
@@ -107,7 +91,6 @@ impl Describe for AskOrigins {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: SNAPSHOT_IDS_SINCE,
             target: Target::Node,
             needs: Needs::Other(Need::Observe),
             repeat: Repeat::Never,
@@ -147,7 +130,7 @@ impl Describe for AskPartGaps {
     type Answer = PartGaps;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: PART_GAPS_SINCE, ..AskOrigins {}.facts() }
+        AskOrigins {}.facts()
     }
 }
 

@@ -7,7 +7,6 @@ use crate::activity::Activity;
 pub use crate::exchange::{ExchangeStatus, RunningExchange};
 use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::rights::Need;
-use crate::version::PROTOCOL_VERSION_MIN;
 
 /// Number of equal parts of the ring for which a node counts requests separately. A power of two.
 pub const RING_PARTS: usize = 64;
@@ -69,7 +68,6 @@ impl Describe for AskStatus {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: PROTOCOL_VERSION_MIN,
             target: Target::Node,
             needs: Needs::Other(Need::Observe),
             repeat: Repeat::Never,
@@ -128,7 +126,7 @@ pub struct NodeStatus {
     /// Current load, if the client asked with [`AskActivity`](crate::activity::AskActivity).
     #[serde(default)]
     pub activity: Option<Box<Activity>>,
-    /// The background jobs that run on this node, for clients from [`JobStatus::SINCE`] on.
+    /// The background jobs that run on this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<JobStatus>,
 }
@@ -150,11 +148,6 @@ pub struct JobStatus {
     pub keeps_failing: bool,
     /// The error of the last step that has failed, also if later ones have succeeded.
     pub last_error: Option<String>,
-}
-
-impl JobStatus {
-    /// The oldest client protocol with [`NodeStatus::jobs`].
-    pub const SINCE: u16 = 8;
 }
 
 /// Progress and results of the scrub, which verifies all stored data.

@@ -1,20 +1,14 @@
 //! Changes of the cluster's tables.
 
-use quoit_ring::growth::{GROWTH_SINCE, REPLICAS_UNCHOSEN};
-use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
+use quoit_ring::growth::REPLICAS_UNCHOSEN;
+use quoit_ring::tracking::TrackingChange;
 use quoit_ring::{
-    ConflictPolicy, Epoch, QuotaChange, RENAMING_SINCE, Renaming, TableAlteration, TableId,
-    TableOptions, TableSchema,
+    Epoch, QuotaChange, Renaming, TableAlteration, TableId, TableOptions, TableSchema,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::change::{CHANGES_SINCE, ORDERED_SINCE};
-use crate::edit::EDITS_SINCE;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
-use crate::feed::TRACKING_SINCE;
-use crate::quota::QUOTAS_SINCE;
 use crate::rights::Need;
-use crate::version::PROTOCOL_VERSION_MIN;
 
 /// A change of the cluster's tables. A new table gets the cluster's default N if its options have [`REPLICAS_UNCHOSEN`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,34 +246,6 @@ impl TableChange {
             options.replication = replicas;
         }
     }
-
-    /// Whether the change creates an index with several fields in a key.
-    pub fn creates_composite_index(&self) -> bool {
-        self.tracking().iter().any(TrackingChange::creates_composite_index)
-    }
-
-    /// The oldest client protocol that has this change.
-    pub fn version_min(&self) -> u16 {
-        match self {
-            _ if self.leaves_replicas_open() => GROWTH_SINCE,
-            _ if self.tracking().iter().any(TrackingChange::concerns_history) => HISTORY_SINCE,
-            _ if self.creates_composite_index() => IndexDefinition::COMPOSITE_SINCE,
-            // Older nodes do not know the policy, and could not read the request.
-            Self::Create { options, .. } if options.policy == ConflictPolicy::Register => {
-                CHANGES_SINCE
-            }
-            Self::Create { .. } | Self::Drop { .. } => PROTOCOL_VERSION_MIN,
-            Self::Alter { .. } | Self::CreatePlaced { .. } => 6,
-            Self::CreateWithSchema { .. } | Self::SetSchema { .. } => EDITS_SINCE,
-            Self::CreateTracked { .. } | Self::Track { .. } => TRACKING_SINCE,
-            Self::CreateOrdered { .. }
-            | Self::CreateForVolumes { .. }
-            | Self::ConfigureBucket { .. }
-            | Self::DropExactly { .. } => ORDERED_SINCE,
-            Self::ChangeQuota { .. } => QUOTAS_SINCE,
-            Self::Purge { .. } | Self::Truncate { .. } | Self::Rename { .. } => RENAMING_SINCE,
-        }
-    }
 }
 
 /// Asks a node to change the cluster's tables.
@@ -315,7 +281,6 @@ impl Describe for ChangeTables {
             TableChange::ChangeQuota { .. } => ("change_quota", Repeat::Never),
         };
         Facts {
-            version_min: self.change.version_min(),
             target: Target::Node,
             needs: Needs::Other(match self.change {
                 TableChange::ChangeQuota { .. } => Need::Operate,

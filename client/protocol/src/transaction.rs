@@ -16,8 +16,6 @@ use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 use crate::{Head, Key, Sibling, WriteId};
 
-/// The oldest client protocol with transactions.
-pub const TRANSACTIONS_SINCE: u16 = 7;
 /// Maximum number of keys.
 pub const STEPS_MAX: usize = 100;
 /// Maximum size of all steps together, and of the values in an answer.
@@ -269,7 +267,6 @@ impl Describe for Transact {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: TRANSACTIONS_SINCE,
             target: Target::Partition(&self.head, &self.id),
             // `Rights::forbid` checks the table of each step.
             needs: Needs::Other(Need::Connect),

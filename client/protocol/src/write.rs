@@ -24,8 +24,7 @@ pub struct Write {
     pub ttl_ms: Option<u64>,
     /// Id of an idempotent write. The coordinator recognises repetitions by it.
     pub write_id: Option<WriteId>,
-    /// When the value expires, if `ttl_ms` cannot state it (see [`fields`](crate::expiry::fields)). Since client
-    /// protocol 6, and in forwarded writes since peer protocol 6.
+    /// When the value expires, if `ttl_ms` cannot state it (see [`fields`](crate::expiry::fields)).
     #[serde(default, skip_serializing_if = "crate::expiry::is_table_default")]
     pub expiry: Expiry,
 }
@@ -60,7 +59,6 @@ impl Describe for Write {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: expiry::version_min(self.stated_expiry()),
             target: Target::Partition(&self.head, &self.key.partition),
             needs: Needs::Write(self.head.table),
             repeat: if self.write_id.is_some() { Repeat::Hedged } else { Repeat::Never },

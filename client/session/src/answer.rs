@@ -154,9 +154,9 @@ impl Session {
             }
             ClientResponse::Written(written) => Ok(Answer::Written(written)),
             ClientResponse::Changed(changed) => check::verify_changed(&changed, asked, routing())
-                .map(|()| match pending.plain_write {
-                    Some(_) => Answer::Written((*changed).into()),
-                    None => Answer::Changed(changed),
+                .map(|()| match pending.is_reformed_write {
+                    true => Answer::Written((*changed).into()),
+                    false => Answer::Changed(changed),
                 }),
             ClientResponse::Edited(edited) => {
                 check::verify_edited(&edited, routing()).map(|()| Answer::Edited(edited))
@@ -237,8 +237,8 @@ impl Session {
         let pending = &self.operations[&id];
         let is_outdated = pending.operation.request.is_write()
             && answer.record.as_ref().is_some_and(|record| record.epoch < pending.epoch);
-        let is_known = answer.record.is_none()
-            && pending.operation.request.needs_only_newer_record(self.peers.nodes[&node].version);
+        let is_known =
+            answer.record.is_none() && pending.operation.request.needs_only_newer_record();
         let taken = if is_known { Ok(()) } else { self.take_record(now, link, answer, effects) };
         match taken {
             Ok(()) if is_outdated => {

@@ -6,7 +6,7 @@
 //! time that the session has seen, and after a pause the session first asks the key's primaries for theirs.
 
 use quoit_protocol::ClientResponse;
-use quoit_protocol::change::{AskTime, EXACT_CHANGES_SINCE};
+use quoit_protocol::change::AskTime;
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Table};
 
 use crate::check;
@@ -88,13 +88,10 @@ impl Session {
         true
     }
 
-    /// Asks a node for its time, unless such a question is unanswered. Older nodes tell it only with their record.
+    /// Asks a node for its time, unless such a question is unanswered.
     fn ask_time(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
         let request = self.next_request();
         let peer = self.peers.node_mut(node).expect("the node is connected");
-        if peer.version < EXACT_CHANGES_SINCE {
-            return self.ask_record(node, effects);
-        }
         if let (Some(link), None) = (peer.up(), peer.time_request) {
             peer.time_request = Some(request);
             effects.push(Effect::Send { link, request, message: AskTime {}.into() });

@@ -2,8 +2,7 @@
 //! coordinate (Dynamo, section 6.4). In `register` tables, each key has a preferred coordinator for its writes. A client inside a node
 //! prefers that node.
 
-use quoit_protocol::edit::ATTEMPTS_SINCE;
-use quoit_protocol::{ClientRequest, FailureCode};
+use quoit_protocol::FailureCode;
 use quoit_ring::{ClusterRecord, NodeId, Placement, Table};
 
 use crate::peer::Peer;
@@ -224,10 +223,7 @@ impl Session {
         if !self.is_within(pending, node, record) {
             return None;
         }
-        // A node of an earlier release fails a repeated call whenever the key's list of changes is short.
-        let is_too_old = peer.version < ATTEMPTS_SINCE
-            && matches!(&pending.operation.request.message, ClientRequest::EditKey(it) if it.may_be_made_again);
-        let is_avoided = now < peer.avoid_until || pending.suspects(now, node) || is_too_old;
+        let is_avoided = now < peer.avoid_until || pending.suspects(now, node);
         let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;

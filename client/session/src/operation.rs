@@ -92,12 +92,10 @@ impl Request {
         Self { follows: table, ..self }
     }
 
-    /// Whether a node with this protocol is asked for its record only if that is newer. The record of one named node is passed on
+    /// Whether a node is asked for its record only if that is newer. The record of one named node is passed on
     /// as it is.
-    pub(crate) fn needs_only_newer_record(&self, version: u16) -> bool {
-        matches!(self.message, ClientRequest::AskRecord(_))
-            && self.only_node.is_none()
-            && version >= quoit_protocol::NEWER_RECORD_SINCE
+    pub(crate) fn needs_only_newer_record(&self) -> bool {
+        matches!(self.message, ClientRequest::AskRecord(_)) && self.only_node.is_none()
     }
 
     /// The message, with its blanks.
@@ -170,7 +168,7 @@ impl Request {
     }
 
     pub(crate) fn version_min(&self) -> u16 {
-        self.message.facts().version_min
+        self.message.version_min()
     }
 
     /// The table whose keys are read or written; `None` for requests that are not for keys.

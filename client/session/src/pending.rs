@@ -1,7 +1,7 @@
 //! The state of an operation that has not completed yet.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{Failure, Stage, Write, WriteId};
+use quoit_protocol::{Failure, Stage, WriteId};
 use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
 use crate::throttling::LineId;
@@ -83,11 +83,8 @@ pub(crate) struct Pending {
     pub(crate) accepted_time: Option<HybridTime>,
     /// Since when a change waits in [`Phase::WaitingForTime`].
     pub(crate) time_asked_at: Option<Instant>,
-    /// The caller's request, if that is an idempotent write in a `register` table (see [`crate::idempotent`]). It is not
-    /// marked as idempotent here.
-    pub(crate) plain_write: Option<Box<Write>>,
-    /// Whether a node has refused to forward that write as a change, because the key's nodes are too old.
-    pub(crate) is_change_unknown_to_nodes: bool,
+    /// Whether the change stands for the caller's idempotent write (see [`crate::idempotent`]).
+    pub(crate) is_reformed_write: bool,
     /// Whether a node has answered that nobody can find out any more if the change was made.
     pub(crate) is_forgotten: bool,
     /// Request numbers of the attempts that are not answered yet.
@@ -139,8 +136,7 @@ impl Pending {
             change_id,
             accepted_time: None,
             time_asked_at: None,
-            plain_write: None,
-            is_change_unknown_to_nodes: false,
+            is_reformed_write: false,
             is_forgotten: false,
             open: Vec::new(),
             tried: Vec::new(),

@@ -70,13 +70,6 @@ impl Session {
         // If a node cannot find out any more whether a change was made, it answers with a permanent failure.
         let is_change = pending.operation.request.is_change();
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
-        // A plain write is not recognised as the repetition of a change. So it may replace the change only if no
-        // attempt can have made it.
-        let needs_plain_write = is_change
-            && failure.code == FailureCode::Protocol
-            && pending.plain_write.is_some()
-            && pending.uncertain == 0;
-        pending.is_change_unknown_to_nodes |= needs_plain_write;
         // A write that may be done is sent again only if it is repeatable. A change takes effect once however often it
         // is sent, so the failure's code alone decides.
         // Whatever a write has done in a dropped table is gone, so the table that has the name now gets the write.
@@ -114,9 +107,8 @@ impl Session {
         let may_retry_now = self.operations[&id].may_retry_now();
         if is_left_to_caller {
             self.stop_retrying(id, effects);
-        } else if needs_plain_write
-            || may_retry_now
-                && (begins_again || goes_elsewhere && self.has_untried_primary(now, id))
+        } else if may_retry_now
+            && (begins_again || goes_elsewhere && self.has_untried_primary(now, id))
         {
             self.dispatch(now, id, effects);
         } else if again {
@@ -399,10 +391,6 @@ impl Session {
         let are_older = || match request.only_node {
             Some(node) => {
                 self.peers.nodes.get(&node).is_some_and(|peer| peer.is_older_than(version))
-            }
-            // The caller then asks for each virtual node, which older nodes understand. That is better than a wait.
-            None if matches!(request.message, ClientRequest::ExportSpan(_)) => {
-                self.peers.nodes.values().any(|peer| peer.is_older_than(version))
             }
             None => self.peers.are_older_than(version),
         };

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use quoit_protocol::change::{ChangeId, KeyAction};
-use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction};
+use quoit_protocol::edit::EditAction;
 use quoit_protocol::facts::{Blank, Target};
-use quoit_protocol::quota::QUOTAS_SINCE;
-use quoit_protocol::{AskNewerRecord, ClientRequest, Head, PARTS_SINCE, Write, value_checksum};
+use quoit_protocol::{AskNewerRecord, ClientRequest, Head, Write, value_checksum};
 use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
 
 use crate::check;
@@ -240,20 +239,11 @@ impl Session {
         let mut message = message(now, pending, record, time);
         if let ClientRequest::Write(Write { head, .. }) = &mut message
             && pending.operation.retry.throttling == Throttling::Exempt
-            && self.peers.nodes[&node].version >= QUOTAS_SINCE
         {
             // The flag also lifts the limit of siblings, which tables without a quota have too.
             head.is_exempt = true;
         }
-        if let ClientRequest::EditKey(edit) = &mut message
-            && self.peers.nodes[&node].version < ATTEMPTS_SINCE
-        {
-            edit.do_without_fences();
-        }
-        if self.peers.nodes[&node].version < PARTS_SINCE {
-            message = message.for_everything();
-        }
-        if pending.operation.request.needs_only_newer_record(self.peers.nodes[&node].version) {
+        if pending.operation.request.needs_only_newer_record() {
             message = AskNewerRecord { have: record.epoch }.into();
         }
         pending.open.push(request);

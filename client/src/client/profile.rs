@@ -76,9 +76,6 @@ impl Profile {
     }
 
     /// Sets when written values expire. This replaces a time to live that was set before, and the other way round.
-    ///
-    /// Nodes that are older than this setting know only [`Expiry::TableDefault`] and [`Expiry::AfterMs`]. If a write
-    /// states another expiry and needs such a node, it is refused with [`FailureCode::Protocol`](crate::FailureCode).
     pub fn expiry(mut self, expiry: Expiry) -> Self {
         self.expiry = Some(expiry);
         self
@@ -88,8 +85,7 @@ impl Profile {
     /// Its first coordinator recognises the repetition by a write id.
     ///
     /// In a `register` table, an idempotent write is done once, because all nodes recognise the repetition. It takes
-    /// one more round between the nodes there. Nodes that are older than client protocol 7 cannot recognise a write with
-    /// [`Expiry::Never`] or [`Expiry::AtMs`], so they get it only once, as if it were not idempotent.
+    /// one more round between the nodes there.
     pub fn idempotent(mut self, idempotent: bool) -> Self {
         self.idempotent = Some(idempotent);
         self

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use quoit_protocol::index::{ExportIndex, IndexPage};
-use quoit_protocol::{ClientResponse, ExportSpan, FailureCode, Head, Key, SpanPage};
+use quoit_protocol::{ClientResponse, ExportSpan, Head, Key, SpanPage};
 use quoit_ring::{TableId, VnodeCount, VnodeIndex};
 use quoit_session::{Answer, Request};
 
@@ -123,8 +123,6 @@ pub(crate) struct Export {
     in_flight: VecDeque<(Position, Submission)>,
     /// The request for all of `unasked`. No other one is in flight meanwhile.
     span: Option<Submission>,
-    /// Whether such requests are made. Nodes of earlier releases do not know them.
-    uses_spans: bool,
     /// Whether each virtual node is returned whole before the next one.
     is_ordered: bool,
     read_ahead: ReadAhead,
@@ -153,7 +151,6 @@ impl Export {
             waiting: VecDeque::new(),
             in_flight: VecDeque::new(),
             span: None,
-            uses_spans: true,
             is_ordered,
             read_ahead: ReadAhead::default(),
         }
@@ -197,12 +194,7 @@ impl Export {
         page_items: u32,
     ) -> Result<Option<IndexPage>, ReadError> {
         if self.is_sparse() && self.waiting.is_empty() && self.in_flight.is_empty() {
-            match self.next_span(table, page_items).await {
-                Err(ReadError::Refused { code: FailureCode::Protocol, .. }) => {
-                    self.uses_spans = false
-                }
-                page => return page.map(Some),
-            }
+            return self.next_span(table, page_items).await.map(Some);
         }
         self.fill(table, page_items)?;
         let Some((_, submission)) = self.in_flight.front_mut() else { return Ok(None) };
@@ -228,8 +220,7 @@ impl Export {
     /// Whether most virtual nodes that are left are probably empty.
     fn is_sparse(&self) -> bool {
         let finished = self.finished_vnodes().map_or(0, |last| last.0 + 1 - self.first);
-        self.uses_spans
-            && !self.unasked.is_empty()
+        !self.unasked.is_empty()
             && (self.read_ahead.items() * SPARSE_VNODES_PER_ITEM <= finished.into()
                 || self.read_ahead.has_lone_page())
     }

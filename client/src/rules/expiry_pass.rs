@@ -10,10 +10,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use quoit_items::Item;
-use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::schema::ItemRules;
 use quoit_ring::{Level, TableId, TableSchema, VnodeIndex};
 
@@ -104,15 +102,6 @@ impl Client {
         }
     }
 
-    /// Whether no member is of an earlier release. The pages of such a node lack the items whose outdated expiry has passed.
-    async fn is_upgraded(&self) -> bool {
-        let asked = Vec::from_iter(self.record().members.iter().map(|it| self.status(it.id)));
-        let statuses = join_all(asked).await;
-        statuses.into_iter().all(|status| {
-            status.is_ok_and(|it| it.counters.iter().any(|(name, _)| name == DOUBTS_EXPIRIES))
-        })
-    }
-
     /// Notes that the pass for this schema has ended. The pass stays valid if other parts of the schema have changed.
     async fn end_pass(
         &self,
@@ -163,10 +152,7 @@ impl ExpiryPass {
         // This comes before the items are read. Otherwise an item could be written by the earlier schema after the pass has gone by.
         let mut followers = Followers::of(&client, &record);
         let mut of_all = Ok(());
-        if followers.wait(MEMBERS_PATIENCE, Followers::are_all).await
-            && !self.doubted.is_empty()
-            && client.is_upgraded().await
-        {
+        if followers.wait(MEMBERS_PATIENCE, Followers::are_all).await && !self.doubted.is_empty() {
             of_all = self.correct(self.doubted.clone(), Level::All, on_progress).await;
         }
         let mut ready = self.pending.clone();

@@ -167,7 +167,7 @@ impl Table {
     /// ```
     ///
     /// # Errors
-    /// As for [`Table::add`]. Nodes that speak only version 6 of the protocol cannot do this.
+    /// As for [`Table::add`].
     pub async fn add_expiring(
         &self,
         key: impl IntoKey,

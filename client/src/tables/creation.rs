@@ -137,7 +137,7 @@ impl NewTable {
         Ok(())
     }
 
-    /// The oldest message that suffices, so that nodes of earlier releases create all tables that they know.
+    /// The message for this kind of table.
     #[doc(hidden)]
     pub fn into_change(self, since: Epoch) -> TableChange {
         use TableChange::*;

@@ -22,8 +22,6 @@ impl Client {
     ///
     /// `replication` is N. The default is 3, or the number of members if that is less.
     ///
-    /// The first schema of a cluster needs all members connected and upgraded. Older versions cannot join afterwards.
-    ///
     /// # Errors
     /// See [`TableChangeError`]. It is [`TableChangeError::Exists`] if a table has this name, unless that table was created
     /// with the same [`TableSchema::created_by`]. If this id is zero, a random one is drawn.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use quinn::{Connection, ConnectionError, Endpoint, ReadError, RecvStream, SendStream, WriteError};
 use quoit_protocol::frame::{
-    BODY_BYTES_MAX, FRAME_SERIES_SINCE, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
+    BODY_BYTES_MAX, HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX, take_frame,
 };
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_quic::{Offer, Shortcut, let_others_run, with_dates};
@@ -109,8 +109,6 @@ struct Queue {
     /// Number of bytes that were queued and not written yet.
     bytes: usize,
     closed: Option<String>,
-    /// The protocol of the connection; 0 before the node's welcome.
-    version: u16,
 }
 
 impl Outgoing {
@@ -256,7 +254,7 @@ async fn converse(
         ended = write(&mut send, large_frames, requests, outgoing) => ended,
         Some(ended) = read_shortcut(id, answers, events) => ended,
         Err(error) = write_large(connection, &mut large, queued, outgoing) => unwritten(&error),
-        ended = read_shared(id, &mut receive, outgoing, events) => ended,
+        ended = read_shared(id, &mut receive, events) => ended,
         ended = read_large(id, connection, events) => ended,
     };
     // All streams must exist until here. Dropping a stream earlier sends its end to the node, and the packet that
@@ -364,7 +362,7 @@ async fn write(
     }
 }
 
-/// Writes the large frames one after the other: to one stream, or for an older node each to its own.
+/// Writes the large frames one after the other, to one stream.
 async fn write_large(
     connection: &Connection,
     open: &mut Option<SendStream>,
@@ -377,10 +375,6 @@ async fn write_large(
             None => open.insert(connection.open_uni().await?),
         };
         outgoing.write(stream, frame).await?;
-        if outgoing.queue().version < FRAME_SERIES_SINCE {
-            // Dropping a stream finishes it.
-            *open = None;
-        }
     }
     Ok(())
 }
@@ -396,7 +390,6 @@ fn unwritten(error: &WriteError) -> EndReason {
 async fn read_shared(
     id: ConnectionId,
     stream: &mut RecvStream,
-    outgoing: &Outgoing,
     events: &mpsc::Sender<LinkEvent>,
 ) -> EndReason {
     let mut buffer = BytesMut::new();
@@ -411,9 +404,6 @@ async fn read_shared(
             Ok(responses) => responses,
             Err(what) => return EndReason::Broken(what),
         };
-        if let Some((_, ClientResponse::Welcome(welcome))) = responses.first() {
-            outgoing.queue().version = welcome.version;
-        }
         if !responses.is_empty()
             && events.send(LinkEvent::Received { id, responses }).await.is_err()
         {

@@ -3,7 +3,7 @@
 
 use super::keyed::REPLICA_READ;
 use super::verdict::Verdict;
-use super::{AVAILABLE, EXCUSED, FINAL, UNANSWERED};
+use super::{AVAILABLE, EXCUSED, FINAL};
 use crate::history::{Call, Kind, Operation, Process};
 
 /// Reports the requests that had to succeed, and failed or have an unknown outcome.
@@ -12,12 +12,6 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
         line.process == Process::Nemesis && [AVAILABLE, EXCUSED, FINAL].contains(&&*line.f)
     };
     let marks: Vec<&Operation> = history.iter().filter(is_mark).collect();
-    let silences = Vec::from_iter(history.iter().filter(|line| line.f == UNANSWERED));
-    let meets_silence = |call: &Call<'_>| {
-        silences.chunks(2).any(|it| {
-            it[0].index < call.completed() && it.get(1).is_none_or(|end| call.began() < end.index)
-        })
-    };
     let mut demanded = 0;
     for call in calls.iter().filter(|call| call.invoke.f != REPLICA_READ) {
         // A request without a completion was still in progress when the history ended.
@@ -34,7 +28,7 @@ pub(super) fn check(calls: &[Call<'_>], history: &[Operation], verdict: &mut Ver
         if completion.kind == Kind::Ok || call.is_refused() {
             continue;
         }
-        if completion.kind == Kind::Info && (meets_silence(call) || may_be_forgotten(call, calls)) {
+        if completion.kind == Kind::Info && may_be_forgotten(call, calls) {
             continue;
         }
         let error = completion.error.as_deref().unwrap_or("no reason is known");
@@ -113,21 +107,6 @@ mod tests {
         let beside = format!("0 invoke write [3 8]\n{}\n0 info write [3 8]", write(3));
         assert!(fails(&beside), "in other tables, writes do not depend on each other");
         assert!(!fails(&format!("2 invoke cas [4 [1 2]]\n2 fail cas [4 {{:found 4}}]\n{beside}")));
-    }
-
-    #[test]
-    fn requests_that_a_node_leaves_unanswered_may_be_unknown_but_may_not_fail() {
-        let history = "nemesis info available
-            0 invoke add 1
-            nemesis info unanswered
-            1 invoke add 2
-            1 fail add 2
-            nemesis info unanswered
-            0 info add 1
-            2 invoke add 3
-            2 info add 3";
-        let failed = "request failed";
-        assert_eq!(found(Model::Set, history), [(failed, vec![3, 4]), (failed, vec![7, 8])]);
     }
 
     #[test]

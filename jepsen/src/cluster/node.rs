@@ -236,11 +236,6 @@ impl Node {
         self.program.path == program.path
     }
 
-    /// The program that the node runs.
-    pub(super) fn program(&self) -> &Program {
-        &self.program
-    }
-
     pub(crate) fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }

@@ -58,11 +58,6 @@ impl Program {
         run(&self.path.to_string_lossy(), arguments, "", timeout).await
     }
 
-    /// Whether the program has a command. Earlier versions lack some.
-    pub(crate) async fn has_command(&self, command: &str) -> bool {
-        self.run(&[command, "--help"], COMMAND_TIMEOUT).await.is_ok()
-    }
-
     pub(super) async fn ca_init(&self, authority: &Path) -> Result<(), ClusterError> {
         let directory = authority.to_string_lossy();
         self.run(&["ca", "init", "--dir", &directory], COMMAND_TIMEOUT).await.map(drop)

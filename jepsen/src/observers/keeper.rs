@@ -1,5 +1,5 @@
-//! The keeper asks for the feed and the indexes that the table lacks, as an operator would: for the late indexes, for a new
-//! feed after an accepted loss, and for everything in a rolling upgrade, which succeeds once no old node is left.
+//! The keeper asks for the feed and the indexes that the table lacks, as an operator would: for the late indexes, and for a new
+//! feed after an accepted loss.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -82,10 +82,6 @@ impl Keeper {
             TrackingChange::CreateIndex(index) => table.index(&index.name).is_none(),
             _ => table.feed().is_none(),
         });
-        if !missing.iter().all(TrackingChange::creates_composite_index) {
-            // The old nodes of an upgrade may allow all but the composite index.
-            missing.retain(|change| !change.creates_composite_index());
-        }
         if !missing.is_empty() {
             return Err(match self.client.change_tracking(&table.name, missing).await {
                 Ok(_) => "a feed or an index was only just created".to_owned(),

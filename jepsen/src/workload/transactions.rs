@@ -22,15 +22,10 @@ pub(crate) async fn create_tables(
     client: &Client,
     workload: Workload,
     options: TableOptions,
-    has_schema: bool,
 ) -> Result<(), TableChangeError> {
-    if has_schema {
-        let keys = SchemaKeys { partition: SchemaKey::new(KEY, SchemaKeyType::String), sort: None };
-        let schema = TableSchema::new(workload.name(), keys);
-        client.create_table_with_schema(schema, Some(options.replication)).await?;
-    } else {
-        client.create_table(workload.name(), options.clone()).await?;
-    }
+    let keys = SchemaKeys { partition: SchemaKey::new(KEY, SchemaKeyType::String), sort: None };
+    let schema = TableSchema::new(workload.name(), keys);
+    client.create_table_with_schema(schema, Some(options.replication)).await?;
     if workload == Workload::Bank {
         client.create_table(&bank::receipts_of(workload.name()), options).await?;
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_ring::backup::{BackupTime, Claim, LINEAGE_SINCE, LineageChange};
+use quoit_ring::backup::{BackupTime, Claim, LineageChange};
 use quoit_ring::{ClusterRecord, NodeId};
 
 use crate::error::BackupError;
@@ -116,7 +116,7 @@ impl Claimant {
                 None => self.await_site(cluster),
             };
             let Err(why) = changed else { continue };
-            if foreign.is_none() && cluster.record().version() < LINEAGE_SINCE {
+            if foreign.is_none() && !cluster.record().is_upgraded() {
                 return Ok(None);
             }
             // A node that has lost the voters goes on, because a part that does not count is better than none after a disaster.

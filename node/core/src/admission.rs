@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoit_protocol::{
     ClientResponse, Export, ExportSpan, Failure, FailureCode, Get, Head, Hello, Key,
-    PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RecordAnswer, Scan, Seen, Welcome, Write,
+    PROTOCOL_VERSION, RecordAnswer, Scan, Seen, Welcome, Write,
 };
 use quoit_ring::{
     ClusterRecord, HybridTime, Level, Quorum, Table, TableId, TableOptions, TableSchema,
@@ -118,9 +118,6 @@ fn unknown_table(record: &ClusterRecord, table: TableId) -> Failure {
 /// the owners. A node that owns nothing there sends clients with an older number to the present owners.
 fn serves_configuration(record: &ClusterRecord, head: &Head, cluster: &Cluster) -> bool {
     let present = record.configuration(head.vnode);
-    if record.layout.is_none() {
-        return head.configuration == present;
-    }
     let own = cluster.own();
     let learns = || record.joint_move(head.vnode).is_some_and(|it| it.learner == own);
     head.configuration >= present || record.has_seat(own, head.vnode) || learns()
@@ -443,16 +440,8 @@ pub(crate) fn settled_tally(
 
 /// The answer to a client's `Hello`.
 pub(crate) fn welcome(hello: &Hello, turn: &Turn<'_>) -> ClientResponse {
-    if hello.version_min > PROTOCOL_VERSION || hello.version_max < PROTOCOL_VERSION_MIN {
-        return not_done(
-            FailureCode::Protocol,
-            format!(
-                "this node speaks client protocol {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}, \
-                 the client {} to {}: use the client of this node's version",
-                hello.version_min, hello.version_max
-            ),
-        )
-        .into();
+    if let Some(reason) = hello.mismatch() {
+        return not_done(FailureCode::Protocol, reason).into();
     }
     let own = turn.cluster.config.genesis.cluster;
     if let Some(cluster) = hello.cluster

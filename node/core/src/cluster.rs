@@ -13,7 +13,6 @@ pub mod record;
 pub(crate) mod wall_clocks;
 
 use bytes::Bytes;
-use quoit_protocol::edit::ATTEMPTS_SINCE;
 use quoit_protocol::{Failure, FailureCode, Limits};
 use quoit_ring::{
     ClusterRecord, HybridTime, NodeId, ShardId, Table, TableId, VnodeCount, VnodeIndex, WallTime,
@@ -44,9 +43,6 @@ pub(crate) struct Cluster {
     pub(crate) liveness: Liveness,
     pub(crate) clocks: WallClocks,
     pub(crate) process: Process,
-    /// Whether members have changed without this node: a peer with a newer record has refused a request because of its
-    /// configuration number.
-    pub(crate) has_missed_changes: bool,
     /// Whether the store may hold keys with the former placement of their table. Until they are relabelled, this node must not
     /// compare itself with others (`membership::relabelling`).
     pub(crate) is_relabelling: bool,
@@ -92,16 +88,7 @@ impl Cluster {
             durable_asked: false,
         };
         let liveness = Liveness::default();
-        Self {
-            config,
-            consensus,
-            continuity,
-            liveness,
-            clocks,
-            process,
-            has_missed_changes: false,
-            is_relabelling: false,
-        }
+        Self { config, consensus, continuity, liveness, clocks, process, is_relabelling: false }
     }
 
     /// The id of this node.
@@ -155,28 +142,6 @@ impl Cluster {
         self.consensus.current()?.table_by_id(id)
     }
 
-    /// Whether the node is this one, or a connected peer that uses at least this version of the peer protocol.
-    pub(crate) fn understands(&self, node: NodeId, version: u16) -> bool {
-        node == self.own() || self.liveness.speaks(node, version)
-    }
-
-    /// Whether no member is known to run a release before this version of the peer protocol.
-    pub(crate) fn has_none_before(&self, version: u16) -> bool {
-        self.liveness.older_than(version).all(|node| !self.is_member(node))
-    }
-
-    /// Whether each member is known to speak this version of the peer protocol.
-    pub(crate) fn have_all_spoken(&self, version: u16) -> bool {
-        let has_spoken = |node| node == self.own() || self.liveness.has_spoken(node, version);
-        self.consensus.current().is_some_and(|record| record.version() >= version)
-            || self.consensus.members().all(has_spoken)
-    }
-
-    /// Whether calls get receipts and fences. A coordinator of an earlier release would ignore both.
-    pub(crate) fn has_fences(&self) -> bool {
-        self.has_none_before(ATTEMPTS_SINCE)
-    }
-
     /// Whether the node is this one, or a connected peer that gossip considers alive.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
         node == self.own() || self.liveness.is_up(node)
@@ -213,12 +178,6 @@ impl Cluster {
     /// Whether the record in force declares a member dead.
     fn is_dead(&self, node: NodeId) -> bool {
         self.consensus.current().is_some_and(|record| record.is_dead(node))
-    }
-
-    /// Whether members have ever changed, as far as this node knows. Until then, the owners of keys never change.
-    pub(crate) fn may_owners_change(&self) -> bool {
-        let has_layout = |record: &ClusterRecord| record.layout.is_some();
-        self.has_missed_changes || self.consensus.current().is_some_and(has_layout)
     }
 
     /// Whether the hybrid time of a message may be adopted. Without this limit, one node with a wrong clock would push

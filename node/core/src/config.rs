@@ -24,9 +24,8 @@ pub struct CoreConfig {
     pub shard: ShardId,
     /// The number of shards that a new cluster gets if this node proposes its first record.
     pub first_shards: ShardCount,
-    /// The [version](quoit_ring::ClusterRecord::version) with which a new cluster begins, unless a member is older. With 0, it begins
-    /// like a cluster of an earlier release.
-    pub first_version: u16,
+    /// Whether that record is [upgraded](quoit_ring::ClusterRecord::is_upgraded), unless a member is known to run the previous release.
+    pub begins_upgraded: bool,
     /// The settings from which the first cluster record is made.
     pub genesis: Genesis,
     /// The names and host names that the configuration has for the members of `genesis`.
@@ -119,7 +118,7 @@ impl CoreConfig {
             node,
             shard: ShardId::WHOLE,
             first_shards: ShardCount::ONE,
-            first_version: 0,
+            begins_upgraded: true,
             genesis,
             names: Names::default(),
             boot_count: 1,

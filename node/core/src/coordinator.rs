@@ -79,8 +79,7 @@ impl Repetition {
 /// Whether a replica that has refused may serve the request once both nodes follow the same cluster record.
 pub(crate) fn is_of_other_record(refusal: &Refusal, routing: Routing, turn: &Turn<'_>) -> bool {
     match refusal {
-        // Until members change for the first time, the owners of keys stay the same.
-        Refusal::WrongConfiguration => turn.cluster.may_owners_change(),
+        Refusal::WrongConfiguration => true,
         // The client may have been told of a new table before this replica has saved the record.
         Refusal::UnknownTable => {
             turn.cluster.record().is_ok_and(|it| !it.is_dropped(routing.table))

@@ -340,7 +340,7 @@ impl Membership {
     ) -> Vec<String> {
         let own = cluster.config.node;
         // The plan waits for the data of a former owner only if this node is to leave, or to get a seat again.
-        let is_leaving = record.layout.as_ref().is_some_and(|layout| layout.is_leaving(own));
+        let is_leaving = record.layout().is_leaving(own);
         let is_awaited = |vnode: VnodeIndex| {
             is_leaving || record.is_moving_to(own, vnode) || record.has_seat(own, vnode)
         };

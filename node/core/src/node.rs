@@ -34,7 +34,7 @@ mod sweeps;
 mod tables;
 mod timings;
 mod transactions;
-mod versions;
+mod upgrade;
 mod watches;
 mod writes;
 
@@ -246,10 +246,7 @@ impl NodeCore {
             Event::Storage { tag, answer } => self.on_storage(tag, answer, now, effects),
             Event::Part { snapshot, event } => self.on_part(snapshot, event, now, effects),
             Event::DiskFailed { reason } => self.on_disk_failed(reason, now, effects),
-            Event::Tick => {
-                self.offer_names(now, effects);
-                self.on_deadline(now, effects);
-            }
+            Event::Tick => self.on_deadline(now, effects),
         }
         // Each step uses the results of those before: a finished merge may complete a refill, and any step may leave
         // messages to this node itself, which `finish_event` delivers.

@@ -116,16 +116,6 @@ impl ReplicaRequest {
         }
     }
 
-    /// Whether the coordinator understands answers that carry a floor.
-    pub fn takes_floor(&self) -> bool {
-        match self {
-            Self::Read(read) => read.takes_floor,
-            Self::Page(page, _) => page.takes_floor,
-            Self::Promise(_) => true,
-            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) | Self::EmptyVnodes(_) => false,
-        }
-    }
-
     /// Whether the coordinator takes abridged sets.
     pub fn takes_abridged(&self) -> bool {
         match self {
@@ -176,9 +166,9 @@ impl ReplicaAnswer {
         }
     }
 
-    /// The message that carries the answer to a peer, with the floor if the peer understands it.
-    pub fn into_message(self, time: HybridTime, takes_floor: bool) -> PeerMessage {
-        let sent = |floor: HybridTime| (takes_floor && floor > HybridTime::ZERO).then_some(floor);
+    /// The message that carries the answer to a peer.
+    pub fn into_message(self, time: HybridTime) -> PeerMessage {
+        let sent = |floor: HybridTime| Some(floor).filter(|it| *it > HybridTime::ZERO);
         match self {
             Self::Read(found, floor) => ReadAnswer { time, found, floor: sent(floor) }.into(),
             Self::Recalled(mut recalled) => {
@@ -362,8 +352,7 @@ fn is_learner(record: &ClusterRecord, own: NodeId, vnode: VnodeIndex, table: &Ta
 /// Whether a node is to leave the cluster and owns nothing any more. It may depart at any moment, and would take along
 /// what it stores in place of others. A coordinator that still asks it follows an earlier record.
 fn may_depart(record: &ClusterRecord, node: NodeId) -> bool {
-    record.layout.as_ref().is_some_and(|layout| layout.is_leaving(node))
-        && record.owned_vnodes(node) == 0
+    record.layout().is_leaving(node) && record.owned_vnodes(node) == 0
 }
 
 /// Refuses the step of a round if its ballot is far ahead of this node's clock. The store would extend the lease of
@@ -420,10 +409,7 @@ pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> 
     if !matches!(answer, ReplicaAnswer::Merge(_)) && consensus.current().is_some_and(is_dropped) {
         return answer.refused_as(Refusal::UnknownTable);
     }
-    // Without a layout no owner has ever changed, so the configuration number needs no second check.
-    let Some(record) = consensus.current().filter(|record| record.layout.is_some()) else {
-        return answer;
-    };
+    let Some(record) = consensus.current() else { return answer };
     if record.configuration(fence.vnode) != fence.configuration {
         return answer.refused_as(Refusal::WrongConfiguration);
     }

@@ -130,7 +130,7 @@ impl Cursor {
 /// The streams that a folder may have: the node's own rows, and those that it holds as a fallback for each present or
 /// former member.
 fn streams(record: &ClusterRecord) -> impl Iterator<Item = Stream> {
-    let former = record.layout.iter().flat_map(|layout| layout.former.iter().copied());
+    let former = record.layout().former.iter().copied();
     let others = record.members.iter().map(|member| member.id).chain(former);
     std::iter::once(Stream::Own).chain(others.map(Stream::StandInsFor))
 }

@@ -292,17 +292,12 @@ impl Turn<'_> {
     }
 
     /// Answers a coordinator that asked this replica.
-    pub(crate) fn answer_peer(
-        &mut self,
-        (to, request): (NodeId, u64),
-        answer: ReplicaAnswer,
-        takes_floor: bool,
-    ) {
+    pub(crate) fn answer_peer(&mut self, (to, request): (NodeId, u64), answer: ReplicaAnswer) {
         let now = self.instant();
         if let Some(report) = self.observer.traces.end_serving(to, request, now) {
             self.outbox.push(Effect::ToPeer { to, request, message: report.into() });
         }
-        let message = answer.into_message(self.time(), takes_floor);
+        let message = answer.into_message(self.time());
         self.outbox.push(Effect::ToPeer { to, request, message });
     }
 

@@ -26,8 +26,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 const SIGNATURE_MS: u64 = 15 * 60_000;
 /// The region in ARNs if a request names none.
 const REGION_DEFAULT: &str = "us-east-1";
-/// The peer protocol since which shards have starting numbers of their own, and a query of one item has no last key.
-const VERSION: u16 = 8;
 
 /// What all requests of an endpoint share.
 #[derive(Debug, Default)]
@@ -108,11 +106,6 @@ impl Context<'_> {
     /// Begins a transaction. It can name only tables that this context has given out, and has the timeout and the trace of the first one.
     pub(crate) async fn transaction(&self) -> Result<Transaction, Error> {
         Ok(self.requester.client(Need::Connect, TIMEOUT).await?.transaction())
-    }
-
-    /// Whether no member can run a release before [`VERSION`]. Until then, the next request of a client may reach such a node.
-    pub(crate) fn is_upgraded(&self) -> bool {
-        self.gateway.required_protocol() >= VERSION
     }
 
     pub(crate) fn now(&self) -> WallTime {

@@ -37,8 +37,6 @@ struct ClusterAccess {
     /// Notified when the node begins to follow a record. An attempt to connect from before that may wait for a second, because its
     /// first packet has found no socket, or because the node had no record.
     has_record: Arc<Notify>,
-    /// The peer protocol that this record requires of all members. The records of clients do not have it.
-    required_protocol: u16,
     /// Whether that record has tables that need a worker.
     needs_workers: bool,
     /// The certificates that the cluster record revokes.
@@ -149,10 +147,6 @@ impl ClusterClient {
         Ok(client)
     }
 
-    pub(crate) fn required_protocol(&self) -> u16 {
-        self.access.borrow().required_protocol
-    }
-
     pub(crate) fn needs_workers(&self) -> bool {
         self.access.borrow().needs_workers
     }
@@ -197,15 +191,14 @@ impl GatewayIdentity {
         self.0.send_if_modified(|access| access.set_recorded(members));
     }
 
-    /// Sets the version of the node's cluster record, the protocol that the record requires, and whether its tables need workers.
+    /// Sets the version of the node's cluster record, and whether its tables need workers.
     /// An idle client does not notice a new record by itself.
-    pub fn set_epoch(&self, epoch: Epoch, required_protocol: u16, needs_workers: bool) {
+    pub fn set_epoch(&self, epoch: Epoch, needs_workers: bool) {
         self.0.send_if_modified(|access| {
             if access.epoch == Epoch(0) && epoch > Epoch(0) {
                 access.has_record.notify_waiters();
             }
             access.epoch = epoch;
-            access.required_protocol = required_protocol;
             access.needs_workers = needs_workers;
             false
         });
@@ -226,7 +219,6 @@ impl ClusterAccess {
             recorded: Vec::new(),
             epoch: Epoch(0),
             has_record: Arc::default(),
-            required_protocol: 0,
             needs_workers: false,
             revoked,
             reloads: 0,

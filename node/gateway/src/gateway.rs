@@ -175,11 +175,6 @@ impl Gateway {
         self.0.cluster.current_client(timeout).await
     }
 
-    /// The peer protocol that the node's record requires of all members. No node with an older one can serve in the cluster again.
-    pub fn required_protocol(&self) -> u16 {
-        self.0.cluster.required_protocol()
-    }
-
     /// Whether the node's record has tables that need a worker. This does not start the connection.
     pub fn needs_workers(&self) -> bool {
         self.0.cluster.needs_workers()

@@ -10,21 +10,13 @@ use quoit_certificates::roles::AccessRules;
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
 use quoit_protocol::Cause;
-use quoit_protocol::access::ACCESS_SINCE;
-use quoit_protocol::activity::{Measured, OperationActivity};
-use quoit_protocol::change::EXACT_CHANGES_SINCE;
 use quoit_protocol::facts::Label;
-use quoit_protocol::feed::TRACKING_SINCE;
-use quoit_protocol::members::RESCALINGS_SINCE;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::share::SHARE_IS_USED;
 use quoit_protocol::status::KEYS_WITHHELD;
-use quoit_protocol::{
-    ClientRequest, ClientResponse, Failure, FailureCode, Seen, SharedRecord, TraceId,
-};
-use quoit_ring::access::{Access, TENANTS_SINCE};
-use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition};
-use quoit_ring::{ClusterRecord, PREFIX_QUOTAS_SINCE, TableId};
+use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, SharedRecord, TraceId};
+use quoit_ring::access::Access;
+use quoit_ring::{ClusterRecord, PREVIOUS_VERSION, TableId};
 
 use crate::audit::{AuditLog, AuditOutcome, Entry, Via};
 use crate::log_target;
@@ -128,46 +120,26 @@ impl Callers {
     /// Leaves out of an answer what its client may not see, or would not understand.
     pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
         self.withhold_tables(connection, message);
-        if matches!(message, ClientResponse::Welcome(_) | ClientResponse::Record(_))
-            && !self.knows(connection, IndexDefinition::COMPOSITE_SINCE)
-        {
-            withhold_composite_indexes(message);
-        }
-        let context = match message {
-            ClientResponse::Got(got) if got.siblings.is_empty() => &mut got.context,
-            ClientResponse::Changed(changed) if !changed.is_done => &mut changed.context,
+        let caller = self.connected.get(&connection);
+        let is_previous = caller.is_none_or(|it| it.version == PREVIOUS_VERSION);
+        match message {
             ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
-                for record in records_in(message) {
-                    self.withhold_unknown(connection, record);
+                if is_previous {
+                    records_in(message).into_iter().for_each(withhold_unknown);
                 }
-                return self.withhold_rules(connection, message);
+                self.withhold_rules(connection, message);
             }
-            ClientResponse::Access(answer) if !self.knows(connection, PREFIX_QUOTAS_SINCE) => {
-                answer.rules.quotas.clear();
-                if !self.knows(connection, TENANTS_SINCE) {
-                    answer.rules.simplify();
-                }
-                return;
-            }
+            ClientResponse::Access(answer) if is_previous => answer.rules.quotas.clear(),
             ClientResponse::Status(status) => {
-                let sees_keys =
-                    self.connected.get(&connection).is_some_and(|it| it.rights.sees_all_keys());
+                let sees_keys = caller.is_some_and(|it| it.rights.sees_all_keys());
                 if let Some(activity) = status.activity.as_mut().filter(|_| !sees_keys) {
                     activity.hot_keys.clear();
                     activity.large_sets.clear();
                     activity.slow_keys.clear();
                     status.counters.push((KEYS_WITHHELD.to_owned(), 1));
                 }
-                return;
             }
-            _ => return,
-        };
-        // An older client takes every context that is not empty for that of a key that was written.
-        let is_older = |caller: &Caller| caller.version < EXACT_CHANGES_SINCE;
-        if self.connected.get(&connection).is_some_and(is_older)
-            && Seen::of_context(context).is_some_and(|seen| seen.is_of_absent_key())
-        {
-            context.clear();
+            _ => {}
         }
     }
 
@@ -184,11 +156,9 @@ impl Callers {
     pub(crate) fn with_equal_records(&self, clients: Vec<ConnectionId>) -> Vec<Vec<ConnectionId>> {
         let mut groups: HashMap<_, Vec<ConnectionId>> = HashMap::new();
         for connection in clients {
-            let Some(Caller { rights, version, .. }) = self.connected.get(&connection) else {
-                continue;
-            };
+            let Some(Caller { rights, .. }) = self.connected.get(&connection) else { continue };
             let limited = Some(rights).filter(|it| !it.sees_all_tables());
-            groups.entry((version, limited)).or_default().push(connection);
+            groups.entry(limited).or_default().push(connection);
         }
         groups.into_values().collect()
     }
@@ -213,60 +183,12 @@ impl Callers {
         }
     }
 
-    /// Leaves out of a record what an older client would refuse.
-    fn withhold_unknown(&self, connection: ConnectionId, record: &mut ClusterRecord) {
-        if !self.knows(connection, RESCALINGS_SINCE)
-            && let Some(layout) = &mut record.layout
-        {
-            layout.rescalings.clear();
-            layout.marks.clear();
-        }
-        if !self.knows(connection, quoit_ring::RENAMING_SINCE) {
-            record.hide_kept_tables();
-        }
-        if !self.knows(connection, PREFIX_QUOTAS_SINCE)
-            && let Some(extension) = &mut record.extension
-        {
-            // Nodes then refuse to recover from this record, which lacks what the client cannot decode.
-            extension.version = extension.version.min(TENANTS_SINCE);
-            extension.access.quotas.clear();
-        }
-        if !self.knows(connection, TENANTS_SINCE)
-            && let Some(extension) = &mut record.extension
-        {
-            extension.version = 0;
-            if extension.access.is_for_tenants() {
-                extension.access = Access::default();
-            }
-        }
-        if !self.knows(connection, IndexDefinition::COMPOSITE_SINCE.max(HISTORY_SINCE)) {
-            record.hide_tracking_of_protocol_8();
-        }
-        // The client would refuse the names of hidden tables. Its plans need none of them, except to spread fragments over the racks.
-        if !self.knows(connection, TRACKING_SINCE) {
-            record.tables.retain(|table| !table.is_hidden());
-        }
-    }
-
-    /// Whether a client is connected, and speaks this version of the protocol or a later one.
-    pub(crate) fn knows(&self, connection: ConnectionId, version: u16) -> bool {
-        self.connected.get(&connection).is_some_and(|caller| caller.version >= version)
-    }
-
-    /// Keeps the operations of APIs from an older client, which would count them twice in its totals.
-    pub(crate) fn withhold_apis(&self, connection: ConnectionId, measured: &mut Measured) {
-        if !self.knows(connection, OperationActivity::APIS_SINCE) {
-            measured.operations.retain(|operation| !operation.is_of_api());
-        }
-    }
-
-    /// Keeps the access rules of the record from all but nodes and administrators that can read them.
+    /// Keeps the access rules of the record from all but nodes and administrators.
     fn withhold_rules(&self, connection: ConnectionId, message: &mut ClientResponse) {
         let caller = self.connected.get(&connection);
         let is_older_node =
             |it: &Caller| it.version < self.version && matches!(*it.bearer, Bearer::Node(_));
-        let knows_extension = self.knows(connection, ACCESS_SINCE);
-        let may_see = |it: &Caller| knows_extension && it.rights.refuse(Need::Operate).is_none();
+        let may_see = |it: &Caller| it.rights.refuse(Need::Operate).is_none();
         if caller.is_some_and(is_older_node) {
             // The older node would join, and serve by HTTP, without knowing the rules.
             let reason = "the cluster record has access rules, schemas of tables or other parts which the version of the asking node cannot read: upgrade it";
@@ -275,7 +197,7 @@ impl Callers {
             for record in records_in(message) {
                 // `quoit status` shows the names to everybody who may see the nodes.
                 let names = record.extension.take().map(|extension| extension.names);
-                if let Some(names) = names.filter(|names| knows_extension && !names.is_empty()) {
+                if let Some(names) = names.filter(|names| !names.is_empty()) {
                     *record.names_mut() = names;
                 }
             }
@@ -435,13 +357,13 @@ fn record_for_clients(message: &mut ClientResponse) -> Option<&mut Option<Shared
     }
 }
 
-/// Leaves the composite indexes out of the record for clients, because an older client could not decode any part of it.
-fn withhold_composite_indexes(message: &mut ClientResponse) {
-    let Some(shared) = record_for_clients(message) else { return };
-    if let Some(shared) = shared.as_mut().filter(|record| record.has_composite_index()) {
-        let mut record = ClusterRecord::clone(shared);
-        record.hide_tracking_of_protocol_8();
-        *shared = SharedRecord::from(record);
+/// Leaves out of a record what a client of the previous release would refuse.
+fn withhold_unknown(record: &mut ClusterRecord) {
+    record.hide_kept_tables();
+    if let Some(extension) = &mut record.extension {
+        // Nodes then refuse to recover from this record, which lacks what the client cannot decode.
+        extension.version = extension.version.min(PREVIOUS_VERSION);
+        extension.access.quotas.clear();
     }
 }
 
@@ -467,12 +389,11 @@ pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
     use quoit_certificates::bearer::NamedClient;
     use quoit_protocol::members::{AcceptedRecord, Members};
-    use quoit_protocol::{Got, Limits, RecordAnswer, Welcome};
+    use quoit_protocol::{Limits, RecordAnswer, Welcome};
     use quoit_ring::access::{Grant, Role};
-    use quoit_ring::tracking::{FeedOptions, IndexField, TrackingChange};
+    use quoit_ring::tracking::{FeedOptions, TrackingChange};
     use quoit_ring::{
         ClusterId, HybridTime, Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeCount,
         WallTime, assignment,
@@ -493,46 +414,6 @@ mod tests {
         Box::new(Welcome { version, node, record: None, time, limits, shard_ports }).into()
     }
 
-    #[test]
-    fn only_an_older_client_gets_the_empty_context_for_an_absent_key_of_a_register_table() {
-        let mut context = BytesMut::new();
-        Seen::put(HybridTime(1), [].into_iter(), &mut context);
-        context.extend_from_slice(&[0; 8]);
-        for (version, is_empty) in [(6, true), (7, false)] {
-            let (mut callers, connection) = (callers(), ConnectionId(1));
-            let found = (Arc::new(Bearer::Node(NodeId(1))), SocketAddr::from(([127, 0, 0, 1], 1)));
-            callers.rights(connection, || Some(found));
-            callers.end(connection, 1, &welcome(version), &Metrics::new());
-            let (time, context) = (HybridTime::ZERO, context.clone().freeze());
-            let got = Got { time, siblings: Vec::new(), context, answered: 2, repaired: false };
-            let mut answer = got.into();
-            callers.adapt(connection, &mut answer);
-            assert!(
-                matches!(answer, ClientResponse::Got(got) if got.context.is_empty() == is_empty)
-            );
-        }
-    }
-
-    #[test]
-    fn an_older_client_does_not_get_the_operations_of_apis() {
-        let named = |name: &str| OperationActivity { name: name.to_owned(), ..Default::default() };
-        for (version, expected) in [(6, 1), (7, 2)] {
-            let (mut callers, connection) = (callers(), ConnectionId(1));
-            let found = (Arc::new(Bearer::Node(NodeId(1))), SocketAddr::from(([127, 0, 0, 1], 1)));
-            callers.rights(connection, || Some(found));
-            callers.end(connection, 1, &welcome(version), &Metrics::new());
-            let mut measured = Measured {
-                operations: vec![named("put"), named("dynamodb.PutItem")],
-                ..Measured::default()
-            };
-            callers.withhold_apis(connection, &mut measured);
-            assert_eq!(
-                (measured.operations.len(), &measured.operations[0]),
-                (expected, &named("put"))
-            );
-        }
-    }
-
     /// A record with an extension, because its table has a feed.
     fn tracked_record(address: SocketAddr) -> ClusterRecord {
         let member = Member { id: NodeId(1), address, zone: "d/r".parse().unwrap(), capacity: 1 };
@@ -549,76 +430,20 @@ mod tests {
     }
 
     #[test]
-    fn an_older_client_gets_records_without_composite_indexes() {
+    fn only_nodes_and_administrators_get_rules_and_no_node_that_is_too_old_for_the_record() {
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let mut record = tracked_record(address);
-        record.tables[0].options.policy = quoit_ring::ConflictPolicy::Register;
-        let indexes = [("one", &["/a"][..]), ("two", &["/a", "/b"])].map(|(name, pointers)| {
-            let fields = pointers.iter().map(|it| IndexField::Pointer((*it).to_owned()));
-            TrackingChange::CreateIndex(IndexDefinition::with_fields(name, fields, []))
-        });
-        record.change_tracking(TableId(1), &indexes, true, WallTime(0)).unwrap();
-        for (version, count) in [(7, 1), (8, 2)] {
-            let (mut callers, connection) = (callers(), ConnectionId(1));
-            let grants = Some(vec![Grant { role: Role::Admin, tables: Vec::new() }]);
-            let bearer = Bearer::Client(NamedClient { name: "shop".to_owned(), grants });
-            callers.rights(connection, || Some((Arc::new(bearer), address)));
-            let mut welcome = welcome(version);
-            callers.end(connection, 1, &welcome, &Metrics::new());
-            if let ClientResponse::Welcome(it) = &mut welcome {
-                it.record = Some(record.clone().into());
-            }
-            let told = RecordAnswer { record: Some(record.clone().into()), time: HybridTime::ZERO };
-            let (record, copying) = (Some(record.clone()), Default::default());
-            let members =
-                Members { node: NodeId(1), votes_as: None, record, accepted: None, copying };
-            for mut answer in [welcome, Box::new(told).into(), Box::new(members).into()] {
-                callers.adapt(connection, &mut answer);
-                let shown = match answer {
-                    ClientResponse::Welcome(it) => it.record.as_deref().cloned(),
-                    ClientResponse::Record(it) => it.record.as_deref().cloned(),
-                    ClientResponse::Members(it) => it.record,
-                    _ => None,
-                };
-                let shown = shown.unwrap();
-                assert_eq!((shown.tables[0].indexes().len(), shown.check()), (count, Ok(())));
-            }
-        }
-    }
-
-    #[test]
-    fn an_older_client_gets_the_members_without_the_hidden_tables_of_histories() {
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let mut record = tracked_record(address);
-        record.tables[0].options.policy = quoit_ring::ConflictPolicy::Register;
-        let tables = record.tables.len();
-        let history = TrackingChange::EnableHistory { period_ms: 3_600_000, lanes: None };
-        record.change_tracking(TableId(1), &[history], true, WallTime(0)).unwrap();
-        for (version, count) in [(7, tables), (8, tables + 1)] {
-            let (mut callers, connection) = (callers(), ConnectionId(1));
-            let bearer = Bearer::Client(NamedClient { name: "shop".to_owned(), grants: None });
-            callers.rights(connection, || Some((Arc::new(bearer), address)));
-            callers.end(connection, 1, &welcome(version), &Metrics::new());
-            let mut shown = record.clone();
-            callers.withhold_unknown(connection, &mut shown);
-            assert_eq!((shown.tables.len(), shown.check()), (count, Ok(())));
-        }
-    }
-
-    #[test]
-    fn only_nodes_and_administrators_of_this_version_get_rules_and_no_older_client_hidden_tables() {
-        let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let record = tracked_record(address);
+        record.upgrade();
         let client = |role| {
             let grants = Some(vec![Grant { role, tables: Vec::new() }]);
             Bearer::Client(NamedClient { name: "shop".to_owned(), grants })
         };
         for (bearer, version, expected) in [
-            (Bearer::Node(NodeId(2)), 7, Some([true; 2])),
-            (Bearer::Node(NodeId(2)), 6, None),
-            (client(Role::Admin), 7, Some([true; 2])),
-            (client(Role::Admin), 6, Some([false; 2])),
-            (client(Role::ReadWrite), 7, Some([false; 2])),
+            (Bearer::Node(NodeId(2)), 9, Some([true; 2])),
+            (Bearer::Node(NodeId(2)), 8, None),
+            (client(Role::Admin), 9, Some([true; 2])),
+            (client(Role::Admin), 8, Some([true; 2])),
+            (client(Role::ReadWrite), 9, Some([false; 2])),
         ] {
             let (mut callers, connection) = (callers(), ConnectionId(1));
             callers.follow(&record);
@@ -637,10 +462,7 @@ mod tests {
                 _ => None,
             };
             for record in records.iter().flatten() {
-                assert_eq!(
-                    (record.tables.len(), record.check()),
-                    (if version < 7 { 1 } else { 2 }, Ok(()))
-                );
+                assert_eq!((record.tables.len(), record.check()), (2, Ok(())));
             }
             let have_rules = records.map(|records| records.map(|it| it.extension.is_some()));
             assert_eq!(have_rules, expected, "{bearer:?}, version {version}");
@@ -656,7 +478,7 @@ mod tests {
         let record = tracked_record(address).with_access(&quota, WallTime(0)).unwrap();
         let mut callers = callers();
         let roles = [&["t"][..], &["other"], &[], &["t"]];
-        let clients = (1..).map(ConnectionId).zip(roles.into_iter().zip([8, 8, 8, 5]));
+        let clients = (1..).map(ConnectionId).zip(roles.into_iter().zip([8, 8, 8, 9]));
         for (connection, (tables, version)) in clients {
             let tables = Vec::from_iter(tables.iter().map(|it| (*it).to_owned()));
             let count = usize::from(tables != ["other"]);
@@ -670,9 +492,9 @@ mod tests {
             let shown = record_for_clients(&mut answer).unwrap().as_ref().unwrap().for_clients();
             assert_eq!((shown.tables.len(), shown.check_for_clients()), (count, Ok(())));
         }
-        assert_eq!(callers.with_equal_records(callers.informed().collect()).len(), 4);
+        assert_eq!(callers.with_equal_records(callers.informed().collect()).len(), 3);
         let mut whole = record.clone();
-        callers.withhold_unknown(ConnectionId(3), &mut whole);
+        withhold_unknown(&mut whole);
         assert_eq!((whole.version(), whole.access().quotas.len()), (8, 0));
     }
 
@@ -688,7 +510,7 @@ mod tests {
         }
         assert_eq!(callers.informed().count(), 0);
         for connection in [2, 3] {
-            callers.end(ConnectionId(connection), 1, &welcome(6), &Metrics::new());
+            callers.end(ConnectionId(connection), 1, &welcome(9), &Metrics::new());
         }
         assert_eq!(callers.informed().collect::<Vec<_>>(), [ConnectionId(2)]);
         callers.closed(ConnectionId(2));

@@ -113,14 +113,8 @@ pub(super) async fn inspect(
     node: NodeId,
     inspection: Inspection,
 ) -> Result<Result<Inventory, String>, CommandError> {
-    let lists_from = matches!(inspection, Inspection::ListFrom(_));
     let (number, question) = start(inspection);
-    let mut started = client.backups(node, question).await;
-    if lists_from && started.is_err() {
-        // A node of an earlier release can only list all backups.
-        started = client.backups(node, BackupQuestion::Start(number, Inspection::List)).await;
-    }
-    let mut inspected = started?.inspected;
+    let mut inspected = client.backups(node, question).await?.inspected;
     let (mut pauses, mut silences) = (PAUSES, 0);
     loop {
         if let Some(result) = inspected.take() {

@@ -170,7 +170,6 @@ async fn fill(
     drop(rows);
     report.tallies.extend(writer.tallies);
     report.refusals = writer.refusals;
-    report.has_inexact_expiry = targets.values().any(|target| target.restoration.is_inexact());
     report.seconds = progress.seconds();
     progress.finish();
     let merged = merging.await;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quoit_cli::{
-    COUNTERS_GO_BACK, CommandError, Definitions, Destinations, INEXACT_EXPIRY, Output, bytes_text,
-    count_of, count_text, note, rate,
+    COUNTERS_GO_BACK, CommandError, Definitions, Destinations, Output, bytes_text, count_of,
+    count_text, note, rate,
 };
 use quoit_ring::access::Access;
 use quoit_ring::{ConflictPolicy, Table, TableId, WallTime};
@@ -51,8 +51,6 @@ pub(super) struct Report {
     pub(super) created: bool,
     /// Whether this is a dry run, which writes nothing.
     pub(super) is_dry: bool,
-    /// Whether the expiry of a value is not exact (see [`INEXACT_EXPIRY`]).
-    pub(super) has_inexact_expiry: bool,
 }
 
 impl Report {
@@ -140,9 +138,6 @@ impl Report {
             ))?;
         } else {
             output.text(&self.text())?;
-            if self.has_inexact_expiry {
-                note(INEXACT_EXPIRY);
-            }
         }
         if self.is_discarded() {
             self.unpublished.iter().for_each(|text| note(text));
@@ -330,7 +325,7 @@ impl Report {
             "damaged_files": self.damaged_files,
             "tables_at_risk": self.at_risk,
             "warnings": self.warnings,
-            "inexact_expiry": self.has_inexact_expiry,
+            "inexact_expiry": false,
             "counters_go_back": self.has_registers(),
             "seconds": self.seconds,
         })

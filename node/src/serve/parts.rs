@@ -101,7 +101,6 @@ pub(super) fn core_config(
     CoreConfig {
         names: config.cluster.names.clone(),
         first_shards: first_shards(config),
-        first_version: quoit_core::handshake::PEER_VERSION,
         boot_count: identity.boot_count,
         incarnation: identity.incarnation,
         limits: config.limits.data,

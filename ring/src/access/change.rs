@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Access, AccessError, Grant, Hex, Role, TENANTS_SINCE, TOKEN_ID_BYTES, check_prefix};
-use crate::{ClusterRecord, Epoch, PREFIX_QUOTAS_SINCE, Quota, QuotaChange, WallTime};
+use super::{Access, AccessError, Grant, Hex, Role, TOKEN_ID_BYTES, check_prefix};
+use crate::{ClusterRecord, Epoch, Quota, QuotaChange, WallTime};
 
 /// How long a revocation outlives its certificate, in milliseconds. Each node judges a certificate by its own clock,
 /// which may be behind. An expired token stays as long, so that the audit log can name it.
@@ -47,20 +47,7 @@ pub enum AccessChange {
 }
 
 impl AccessChange {
-    /// Whether only nodes from [`TENANTS_SINCE`] on can follow the change.
-    pub fn is_for_tenants(&self) -> bool {
-        match self {
-            Self::SetDefault(role) => *role == Some(Role::Monitor),
-            Self::Grant { grant, .. } => grant.is_for_tenants(),
-            Self::Add(rules) => rules.is_for_tenants(),
-            Self::Forget(_)
-            | Self::DeleteTokens(_)
-            | Self::ForgetRevoked(_)
-            | Self::Quota { .. } => false,
-        }
-    }
-
-    /// Whether only nodes from [`PREFIX_QUOTAS_SINCE`] on can follow the change.
+    /// Whether the change concerns the quotas of prefixes.
     pub fn has_quotas(&self) -> bool {
         match self {
             Self::Add(rules) => !rules.quotas.is_empty(),
@@ -135,9 +122,7 @@ impl ClusterRecord {
         access.tokens.retain(|token| token.expires.is_none_or(is_needed));
         access.check()?;
         if !access.quotas.is_empty() {
-            next.require_version(PREFIX_QUOTAS_SINCE);
-        } else if access.is_for_tenants() {
-            next.require_version(TENANTS_SINCE);
+            next.upgrade();
         }
         Ok(next)
     }

@@ -93,11 +93,6 @@ impl Grant {
         let wrong = self.tables.iter().find(|it| !is_table_name(Self::prefix_of(it).unwrap_or(it)));
         wrong.map_or(Ok(()), |table| Err(AccessError::Table(beginning(table))))
     }
-
-    /// Whether only nodes from [`TENANTS_SINCE`](super::TENANTS_SINCE) on can read the grant.
-    pub(super) fn is_for_tenants(&self) -> bool {
-        self.role == Role::Monitor || self.tables.iter().any(|it| Self::prefix_of(it).is_some())
-    }
 }
 
 impl fmt::Display for Grant {

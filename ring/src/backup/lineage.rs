@@ -17,8 +17,6 @@ use serde::{Deserialize, Serialize};
 use super::BackupTime;
 use crate::{ClusterRecord, NodeId};
 
-/// The first version of the protocols, for clients and between nodes, that has lineages.
-pub const LINEAGE_SINCE: u16 = 9;
 /// Number of claims that are kept for each place. The present place has two more for each member, because all may claim at once.
 const CLAIMS_MAX: usize = 8;
 /// Number of places whose claims are kept.

@@ -7,7 +7,7 @@ use super::separate::moved_rows;
 use super::{Layout, Move, Rejected, Staged};
 use crate::{ClusterRecord, Epoch, Member, NodeId, REPLICAS_MAX, VnodeIndex};
 
-/// The next version of a record, and apart from it the layout, which the first membership change creates.
+/// The next version of a record, and apart from it the layout.
 pub(super) struct Draft {
     /// The record, with `layout` absent. So [`ClusterRecord::is_separate`] says nothing here; the layout does.
     pub(super) record: ClusterRecord,
@@ -19,15 +19,7 @@ impl Draft {
     pub(super) fn new(record: &ClusterRecord) -> Result<Self, Rejected> {
         let mut next = record.clone();
         next.epoch = Epoch(record.epoch.0.checked_add(1).ok_or(Rejected::NumbersExhausted)?);
-        let layout = match next.layout.take() {
-            Some(layout) => layout,
-            None => {
-                let initial = next.owners.iter().map(Vec::len).max().unwrap_or(0);
-                let used = next.replication_max().map_or(0, usize::from);
-                next.owners = wide_rows(&next, initial.max(used));
-                Layout { roster: next.epoch, ..Layout::default() }
-            }
-        };
+        let layout = next.layout.take().unwrap_or_else(|| next.first_layout(next.epoch));
         Ok(Self { record: next, layout })
     }
 
@@ -105,11 +97,6 @@ impl Draft {
         *number = number.checked_add(1).ok_or(Rejected::NumbersExhausted)?;
         Ok(())
     }
-}
-
-/// For each virtual node the first `width` members of the walk around the ring. `record` is without a layout.
-fn wide_rows(record: &ClusterRecord, width: usize) -> Vec<Vec<u16>> {
-    record.vnodes.all().map(|vnode| record.walk_indexes(vnode).take(width).collect()).collect()
 }
 
 /// The index of a member in a list that ascends by id.

@@ -1,7 +1,7 @@
-//! The cluster record as clients get it, and as programs of earlier releases check it.
+//! The cluster record as clients get it.
 //!
-//! Invariant: for each record that passes [`ClusterRecord::check`], the record for clients passes the checks of all
-//! releases, and names the same replicas. A client that refuses the record can use no table, and cannot even connect to
+//! Invariant: for each record that passes [`ClusterRecord::check`], the record for clients passes the checks of this
+//! release and the previous one, and names the same replicas. A client that refuses the record can use no table, and cannot even connect to
 //! correct the cause.
 
 use super::{ClusterRecord, RecordError};
@@ -9,11 +9,11 @@ use crate::layout::Rescaling;
 use crate::{Level, Table};
 
 impl ClusterRecord {
-    /// The record without its access rules and hidden tables, and without its layout, which clients of the first release refuse. If
+    /// The record without its access rules and hidden tables, and without its layout. If
     /// datacenters count separately, each table says so by its number of replicas in each of them.
     ///
     /// A single datacenter is shown as one that does not count separately wherever that names the same replicas. So
-    /// clients of all releases use local levels there without naming it.
+    /// clients use local levels there without naming it.
     pub fn for_clients(&self) -> Self {
         let mut shown = Self { layout: None, extension: None, ..self.clone() };
         shown.tables.retain(|table| !table.is_hidden() && !table.is_kept());
@@ -49,12 +49,6 @@ impl ClusterRecord {
     /// requests that such a table cannot serve, and the other tables are not concerned.
     pub fn check_for_clients(&self) -> Result<(), RecordError> {
         self.check_with(Table::is_well_formed)
-    }
-
-    /// Whether programs that speak only version 6 of the protocols refuse this checked record, because a table's N exceeds
-    /// the number of members. That happens when a small datacenter goes on alone.
-    pub fn needs_version_7(&self) -> bool {
-        self.replication_max().is_some_and(|most| usize::from(most) > self.members.len())
     }
 }
 

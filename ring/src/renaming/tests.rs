@@ -80,7 +80,7 @@ fn a_truncated_table_is_kept_for_its_window_and_clients_do_not_see_it() {
     let kept = next.table_by_id(former.id).expect("it has a history");
     assert_eq!((kept.role_name(), kept.kept_until()), ("b", Some(WallTime(4_600_000))));
     assert_eq!(next.for_clients().table_by_id(former.id), None);
-    assert_eq!(next.version(), RENAMING_SINCE);
+    assert!(next.is_upgraded());
     assert!(!next.end_keeping(empty.id));
     assert!(next.end_keeping(former.id) && next.is_dropped(former.id));
 }

@@ -47,7 +47,7 @@ pub struct TableSchema {
     /// The id of the call that has made this version.
     pub changed_by: (u64, u64),
     /// The expiry attributes that have ended while stored expiries were in doubt already, each with the time of its latest end. They
-    /// confirm the expiries up to these times. Only nodes have them, from [`TableSchema::ENDED_ATTRIBUTES_SINCE`] on.
+    /// confirm the expiries up to these times. Only nodes have them, and only in an upgraded record.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ended_attributes: Vec<(String, WallTime)>,
@@ -122,9 +122,6 @@ impl TableSchema {
     /// How much of a long name [`TableSchema::table_name`] keeps.
     pub(crate) const BEGINNING_BYTES: usize = NAME_BYTES_MAX - HASH_DIGITS - 1;
 
-    /// The first version of the peer protocol that has [`TableSchema::ended_attributes`].
-    #[doc(hidden)]
-    pub const ENDED_ATTRIBUTES_SINCE: u16 = 9;
     /// Maximum size of a schema.
     pub const BYTES_MAX: usize = 64 << 10;
     /// Maximum size of all schemas of a cluster together. Each version of the cluster record is sent whole.

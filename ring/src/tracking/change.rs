@@ -5,8 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Feed, FeedId, HISTORY_SINCE, History, Index, IndexDefinition, LaneCount, Phase, Tracking,
-    Window, draw_id,
+    Feed, FeedId, History, Index, IndexDefinition, LaneCount, Phase, Tracking, Window, draw_id,
 };
 use crate::{ClusterRecord, ConflictPolicy, Epoch, Table, TableId, WallTime};
 
@@ -65,7 +64,7 @@ pub enum TrackingChange {
 }
 
 impl TrackingChange {
-    /// Whether the change needs [`HISTORY_SINCE`].
+    /// Whether the change concerns point-in-time recovery.
     pub fn concerns_history(&self) -> bool {
         matches!(
             self,
@@ -195,16 +194,8 @@ impl ClusterRecord {
         for change in changes {
             Draft { record: self, at, is_new, now }.apply(change)?;
         }
-        if self.tables[at].history().is_some() {
-            self.require_version(HISTORY_SINCE);
-        }
-        if self.tables[at].tracking.is_some() {
-            // Older nodes would drop the feeds and indexes from the records that they pass on.
-            self.extension.get_or_insert_default();
-        }
-        if changes.iter().any(TrackingChange::creates_composite_index) {
-            self.require_version(IndexDefinition::COMPOSITE_SINCE);
-        }
+        // Without an extension, the record would pass for that of a client, whose feeds and indexes are not checked.
+        self.extension_mut();
         self.renew_hidden_tables();
         let indexes = self.tables.iter().flat_map(Table::indexes);
         let size_bytes: usize = indexes.map(|index| index.definition.size_bytes()).sum();

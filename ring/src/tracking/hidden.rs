@@ -7,9 +7,7 @@
 //! Invariant: a hidden table has the placement of its **owner** unless it holds fragments, and exists exactly as long as the owner
 //! names it. Only a table of decisions outlives its owner (see `decisions`).
 
-use std::sync::Arc;
-
-use super::{Index, Tracking};
+use super::Index;
 use crate::{ClusterRecord, Companion, ConflictPolicy, RecordError, Table, TableId, TableOptions};
 
 impl Table {
@@ -68,19 +66,6 @@ impl Table {
 }
 
 impl ClusterRecord {
-    /// Leaves out the composite indexes and the histories, with their hidden tables, for a client of protocol 7. It could not decode
-    /// such an index, and would refuse a hidden table that belongs to nothing. It can still write the items, because coordinators
-    /// check and index each value.
-    pub fn hide_tracking_of_protocol_8(&mut self) {
-        let mut hidden = Vec::new();
-        for tracking in self.tables.iter_mut().filter_map(|table| table.tracking.as_mut()) {
-            let Tracking { indexes, history, .. } = Arc::make_mut(tracking);
-            let composite = indexes.extract_if(.., |index| index.definition.is_composite());
-            hidden.extend(composite.map(|index| index.id).chain(history.take().map(|it| it.id)));
-        }
-        self.tables.retain(|table| !hidden.contains(&table.id));
-    }
-
     /// The tables that users have created and not dropped, ascending by id.
     pub fn visible_tables(&self) -> impl Iterator<Item = &Table> {
         self.owning_tables().filter(|table| !table.is_kept())

@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::{Phase, Restore, TrackingError};
 use crate::{ConflictPolicy, Epoch, Table, TableId, TableKind, WallTime};
 
-/// The oldest protocol, and the oldest version of the cluster record, that has histories and restores.
-pub const HISTORY_SINCE: u16 = 8;
 /// How long the publishers may need to learn of a longer period, in milliseconds.
 const SPREAD_MS: u64 = 60_000;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Phase, TrackingChange, TrackingError};
 use crate::table::is_name_character;
-use crate::{ClusterRecord, Epoch, SchemaKey, SchemaKeys, Table, TableId};
+use crate::{Epoch, SchemaKey, SchemaKeys, Table, TableId};
 
 /// Maximum length of the name of an index, of a field and of a projected field.
 const TEXT_BYTES_MAX: usize = 255;
@@ -102,8 +102,6 @@ impl Index {
 impl IndexDefinition {
     /// Maximum number of fields in the partition key of a global index, and in its sort key.
     pub const KEY_FIELDS_MAX: usize = 4;
-    /// The oldest protocol, and version of the record, that has [composite](Self::is_composite) indexes.
-    pub const COMPOSITE_SINCE: u16 = 8;
 
     /// An index whose queries return whole values.
     pub fn new(name: impl Into<String>, kind: IndexKind, sort: Option<IndexField>) -> Self {
@@ -275,16 +273,9 @@ impl IndexField {
 }
 
 impl TrackingChange {
-    /// Whether only nodes from [`IndexDefinition::COMPOSITE_SINCE`] on can read the change.
+    /// Whether the change creates an index with several fields in a key.
     pub fn creates_composite_index(&self) -> bool {
         matches!(self, Self::CreateIndex(index) if index.is_composite())
-    }
-}
-
-impl ClusterRecord {
-    /// Whether only programs from [`IndexDefinition::COMPOSITE_SINCE`] on can decode the indexes of this record.
-    pub fn has_composite_index(&self) -> bool {
-        self.tables.iter().flat_map(Table::indexes).any(|index| index.definition.is_composite())
     }
 }
 

@@ -6,7 +6,7 @@
 
 use super::Phase;
 use crate::layout::Rejected;
-use crate::{ClusterRecord, RENAMING_SINCE, Table, TableId, WallTime};
+use crate::{ClusterRecord, Table, TableId, WallTime};
 
 impl Table {
     /// Whether the table was dropped, and stays only for restores.
@@ -50,7 +50,7 @@ impl ClusterRecord {
         // The id keeps the name apart from all others, and the slashes from those of users.
         table.name = format!("{}/dropped/{}", table.name, table.id.0);
         table.dropped = Some(now);
-        self.require_version(RENAMING_SINCE);
+        self.upgrade();
         self.renew_hidden_tables();
         Ok(self)
     }

@@ -334,15 +334,14 @@ fn only_a_global_index_has_up_to_four_different_fields_in_each_key() {
 }
 
 #[test]
-fn only_a_composite_index_changes_the_encoding_and_the_version_of_the_record() {
+fn only_a_composite_index_changes_the_encoding() {
     let released = b"\x94\xa1i\x81\xa6Global\x81\xa7Pointer\xa2/a\x81\xa7Pointer\xa2/x\xa3All";
     let further = b"\x92\x91\x81\xa7Pointer\xa2/b\x90";
-    for (partition, bytes, version) in
-        [("a", released.to_vec(), 7), ("ab", [b"\x95", &released[1..], further].concat(), 8)]
+    for (partition, bytes) in
+        [("a", released.to_vec()), ("ab", [b"\x95", &released[1..], further].concat())]
     {
         let index = composite(partition, "x");
         assert_eq!(rmp_serde::to_vec(&index).expect("plain data"), bytes);
         assert_eq!(rmp_serde::from_slice::<IndexDefinition>(&bytes).expect("a definition"), index);
-        assert_eq!(History::active(&[TrackingChange::CreateIndex(index)]).0.version(), version);
     }
 }

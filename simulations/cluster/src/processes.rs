@@ -180,10 +180,6 @@ impl SimulatedCluster {
     fn follow(&mut self, at: At, record: &ClusterRecord) {
         let shard = self.shard(at);
         shard.worker.reader.set_coordinators_max(shard.core.coordinators_max());
-        // Without a layout, the members are still the initial ones.
-        if record.layout.is_none() {
-            return;
-        }
         self.dial_members(at, record);
         let (process, members) = (self.machines[at.node].running_mut(), ids_of(record));
         if at.shard.is_first() && process.announced != members {

@@ -36,7 +36,7 @@ impl Owners {
         self.verdict.expect(record.check().is_ok(), || format!("{:?}", record.check()));
         let shown = record.for_clients().check();
         self.verdict.expect(shown.is_ok(), || format!("clients refuse the record: {shown:?}"));
-        if record.layout.is_some() {
+        if record.epoch > Epoch(1) || record.is_separate() {
             return self.check_rows_after_plan(record);
         }
         for owners in &record.owners {

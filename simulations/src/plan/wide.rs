@@ -100,8 +100,9 @@ pub(super) fn draw(seed: u64) -> Schedule {
         tables: Vec::new(),
         clients: 3 + narrow(random.below(4)),
         rarities: Rarities {
-            // Upgraded and new clusters alternate.
-            first_version: if seed % 64 < 32 { 0 } else { quoit_core::handshake::PEER_VERSION },
+            // New and upgraded clusters alternate. One in four of the upgraded ones still has a member of the previous release.
+            begins_upgraded: seed % 64 >= 32,
+            has_previous_release: seed % 64 < 8,
             ..if random.below(3) == 0 { draw_rarities(&mut random) } else { Rarities::default() }
         },
         operations: Vec::new(),

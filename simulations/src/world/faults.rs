@@ -1,6 +1,7 @@
 //! Faults: how each one begins and ends.
 
 use quoit_core::Event as CoreEvent;
+use quoit_core::handshake::PEER_VERSION;
 use quoit_ring::{ConflictPolicy, ShardId};
 use quoit_simulated_cluster::{self as simulated, At, DiskCopy, SimulatedCluster, Store, node_id};
 use quoit_storage::codec;
@@ -235,6 +236,7 @@ impl World {
     fn take_down(&mut self, cluster: &mut SimulatedCluster, node: usize, power: bool) {
         self.histories[node].down += 1;
         self.crash(cluster, node, power);
+        cluster.machines[node].layout.peer_version = PEER_VERSION;
     }
 
     /// The stored form of a key; `None` if the table does not exist yet.

@@ -1,7 +1,7 @@
 //! Translates a schedule into the layout of the simulated cluster and the configuration of its nodes.
 
 use quoit_core::CoreConfig;
-use quoit_core::handshake::{Genesis, PEER_VERSION};
+use quoit_core::handshake::{Genesis, PEER_VERSION, PEER_VERSION_MIN};
 use quoit_ring::{ClusterId, HybridTime, Member, VnodeCount, WallTime, Zone};
 use quoit_simulated_cluster::{
     ClientLayout, Layout, MachineLayout, NetworkLayout, address_of, node_id,
@@ -80,7 +80,11 @@ pub(super) fn machine(at: usize, schedule: &Schedule) -> MachineLayout {
         notes_runs: is_periodic,
         sync_interval_us: is_periodic.then_some(schedule.periodic_ms * 1_000),
         batch_requests_max: rarities.batch_requests_max as usize,
-        peer_version: PEER_VERSION,
+        peer_version: if rarities.has_previous_release && at == 0 {
+            PEER_VERSION_MIN
+        } else {
+            PEER_VERSION
+        },
     }
 }
 
@@ -122,7 +126,7 @@ fn vnodes(schedule: &Schedule) -> VnodeCount {
 /// Sets the limits of the schedule in the configuration of a node.
 pub(super) fn configure(config: &mut CoreConfig, schedule: &Schedule) {
     let rarities = &schedule.rarities;
-    config.first_version = rarities.first_version;
+    config.begins_upgraded = rarities.begins_upgraded;
     config.operations_max = rarities.operations_max as usize;
     config.unacknowledged_writes_max = config.operations_max;
     config.storage_requests_max = rarities.storage_requests_max as usize;

@@ -126,20 +126,6 @@ impl Proposal {
         RackChanges::of(&self.record, &self.started)
     }
 
-    /// Says that older nodes cannot follow to the end of the plan, if that is so.
-    fn versions_text(&self) -> &'static str {
-        let mut after = self.started.clone();
-        let layout = self.started.layout.as_ref();
-        after.members.retain(|member| layout.is_none_or(|it| !it.is_leaving(member.id)));
-        match after.needs_version_7() && !self.record.needs_version_7() {
-            true => {
-                "Fewer members stay than a table's N. The last of the others departs only when all members are up and \
-                 speak version 7 of the protocol.\n"
-            }
-            false => "",
-        }
-    }
-
     /// Number of virtual nodes of each member once all moves have finished.
     fn vnodes_after(&self) -> BTreeMap<NodeId, usize> {
         let moves = self.started.layout.iter().flat_map(|layout| &layout.moves);
@@ -206,11 +192,10 @@ impl Proposal {
             format!("To start this plan: {} apply {}{force}", command::client(), self.name)
         };
         format!(
-            "{}, {copied}. {}\n{}{}{}{}{}{}{next}\n",
+            "{}, {copied}. {}\n{}{}{}{}{}{next}\n",
             count_of(self.moves() as u64, "move"),
             self.replicas_text(),
             self.datacenters().render(),
-            self.versions_text(),
             self.racks().render(),
             time_text(copy_seconds(&rows, rates)),
             space_text(&rows),

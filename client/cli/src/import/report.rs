@@ -11,7 +11,7 @@ use crate::command;
 use crate::failure::CommandError;
 use crate::output::{Output, note};
 use crate::progress::rate;
-use crate::restoration::{Destinations, INEXACT_EXPIRY};
+use crate::restoration::Destinations;
 
 /// The results of an import.
 pub(super) struct Report {
@@ -21,8 +21,6 @@ pub(super) struct Report {
     pub(super) left_out: Vec<String>,
     /// Whether the table has a schema, so that the records have become items with attributes.
     pub(super) has_items: bool,
-    /// Whether the expiry of a value is not exact (see [`INEXACT_EXPIRY`]).
-    pub(super) has_inexact_expiry: bool,
     /// Whether the table gets its name only when it is whole.
     pub(super) is_staged: bool,
     pub(super) result: Result<FileEnd, CommandError>,
@@ -49,9 +47,6 @@ impl Report {
                 note(&format!("and {} malformed lines more", count_text(hidden)));
             }
             note(&self.summary());
-            if self.has_inexact_expiry {
-                note(INEXACT_EXPIRY);
-            }
         }
         let end = self.result.map_err(|error| {
             let error = if self.is_staged {
@@ -67,8 +62,7 @@ impl Report {
             unreported.for_each(|sentence| note(sentence));
             let table = command::option("--table", &arguments.table);
             let export = format!("{} export {table}", options.program());
-            // For the items of an export, the text says that their times of expiry were restored. That would be wrong.
-            if !self.has_inexact_expiry && !self.has_items {
+            if !self.has_items {
                 note(&order_text(&end, &self.tally, self.left_out, &export));
             }
         }
@@ -105,7 +99,7 @@ impl Report {
             "malformed_lines": examples.collect::<Vec<_>>(),
             "blank_lines": end.map(|end| end.blank_lines),
             "expired": expired,
-            "inexact_expiry": self.has_inexact_expiry,
+            "inexact_expiry": false,
             "warnings": end.map(|end| end.warnings.json()),
             "bytes": bytes,
             "seconds": self.seconds,

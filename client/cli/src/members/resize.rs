@@ -364,7 +364,11 @@ mod tests {
         let empty = |text, genesis| {
             let (address, zone) = (([10, 0, 0, 1], 1).into(), record().members[0].zone.clone());
             let applicant = Applicant { name: name(text), host: None, address, zone, capacity: 1 };
-            Finding::Empty(Box::new(Vacancy { applicant, genesis, abilities: None }))
+            let abilities = quoit_protocol::founding::Abilities {
+                version: quoit_ring::VERSION,
+                shards: quoit_ring::ShardCount::ONE,
+            };
+            Finding::Empty(Box::new(Vacancy { applicant, genesis, abilities }))
         };
         let beside_two = |third, wanted| {
             let addresses = (1..).map(|port| ([10, 0, 0, 1], port).into());

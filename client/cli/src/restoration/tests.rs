@@ -1,6 +1,6 @@
 use std::sync::Mutex;
 
-use quoit_client::{HybridTime, Trail};
+use quoit_client::{FailureCode, HybridTime, Trail};
 use quoit_ring::WallTime;
 
 use super::*;
@@ -14,10 +14,7 @@ struct Memory {
     held: Mutex<Vec<Value>>,
     /// The expiry of each write that was done.
     stated: Mutex<Vec<Expiry>>,
-    refusals: Mutex<usize>,
     keeps_latest: bool,
-    knows_only_ttl: bool,
-    default_ttl_ms: Option<u64>,
     /// Whether the first write is done twice.
     repeats_first: bool,
     /// The number of siblings from which writes are refused that add one.
@@ -31,10 +28,6 @@ impl Target for Memory {
         !self.keeps_latest
     }
 
-    fn default_ttl_ms(&self) -> Option<u64> {
-        self.default_ttl_ms
-    }
-
     async fn get(&self, _key: &Key) -> Result<(Vec<Value>, Context), WriteError> {
         let writes = u8::try_from(self.stated.lock().unwrap().len()).expect("tests are short");
         Ok((self.held.lock().unwrap().clone(), Context::from_bytes(vec![writes])))
@@ -46,11 +39,6 @@ impl Target for Memory {
         value: StoredValue,
         context: &Context,
     ) -> Result<bool, WriteError> {
-        if self.knows_only_ttl && matches!(value.expiry, Expiry::Never | Expiry::AtMs(_)) {
-            *self.refusals.lock().unwrap() += 1;
-            let (code, message) = (FailureCode::Protocol, "too old".to_owned());
-            return Err(WriteError::Refused { code, message, trail: Trail::default() });
-        }
         if self.overloads.lock().unwrap().pop() == Some(true) {
             let (code, message) = (FailureCode::Overloaded, "try again later".to_owned());
             return Err(WriteError::Refused { code, message, trail: Trail::default() });
@@ -69,7 +57,7 @@ impl Target for Memory {
             Expiry::Never => None,
             Expiry::AtMs(at_ms) => at(at_ms),
             Expiry::AfterMs(ttl_ms) => at(now_ms() + ttl_ms),
-            Expiry::TableDefault => self.default_ttl_ms.and_then(|ttl_ms| at(now_ms() + ttl_ms)),
+            Expiry::TableDefault => None,
         };
         let value = Value { bytes: value.bytes, expires, written: HybridTime(stated.len() as u64) };
         let is_repeated = self.repeats_first && stated.len() == 1;
@@ -119,7 +107,6 @@ fn siblings_come_back_each_with_its_own_expiry_and_a_second_time_nothing_is_writ
     let later = [value("a", Expiry::Never), value("a", Expiry::AtMs(FAR_MS + 1))];
     assert!(replace(&nodes, &memory, &later), "one sibling less, and another expiry");
     assert_eq!(held(&memory), [found("a", None), found("a", Some(FAR_MS + 1))]);
-    assert!(!nodes.is_inexact.load(Ordering::Relaxed));
 }
 
 #[test]
@@ -158,40 +145,11 @@ fn expired_values_are_left_out() {
 }
 
 #[test]
-fn older_nodes_get_times_to_live_and_only_a_real_difference_is_called_inexact() {
-    let older = |default_ttl_ms| Memory {
-        knows_only_ttl: true,
-        keeps_latest: true,
-        default_ttl_ms,
-        ..Memory::default()
-    };
-    for (default_ttl_ms, expiry, is_inexact) in [
-        (None, Expiry::Never, false),
-        (Some(60_000), Expiry::Never, true),
-        (None, Expiry::AtMs(FAR_MS), true),
-        (Some(60_000), Expiry::TableDefault, false),
-    ] {
-        let (nodes, memory) = (KnownNodes::default(), older(default_ttl_ms));
-        for _ in 0..2 {
-            assert!(replace(&nodes, &memory, &[value("a", expiry)]));
-        }
-        assert_eq!(nodes.is_inexact.load(Ordering::Relaxed), is_inexact, "{expiry:?}");
-        assert!(*memory.refusals.lock().unwrap() <= 1, "the nodes are asked once");
-        let is_known = |stated: &Expiry| match expiry {
-            Expiry::AtMs(_) => matches!(stated, Expiry::AfterMs(_)),
-            _ => *stated == Expiry::TableDefault,
-        };
-        assert!(memory.stated.lock().unwrap().iter().all(is_known));
-    }
-}
-
-#[test]
 fn a_clock_that_is_ahead_of_the_nodes_shortens_no_life() {
     let nodes = KnownNodes { lead_ms: 7_200_000, ..KnownNodes::default() };
-    let memory = Memory { knows_only_ttl: true, ..Memory::default() };
+    let memory = Memory::default();
     assert!(replace(&nodes, &memory, &[value("a", Expiry::AtMs(now_ms() - 3_600_000))]));
-    let stated = memory.stated.lock().unwrap();
-    assert!(matches!(stated[..], [Expiry::AfterMs(3_000_000..=3_600_000)]), "{stated:?}");
+    assert_eq!(held(&memory).len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

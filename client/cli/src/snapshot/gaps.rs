@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_admin::{ask_nodes, count_of, list_text, nodes_json, successes};
-use quoit_client::{Client, FailureCode};
+use quoit_client::Client;
 use quoit_protocol::snapshot::{Origin, PartGaps};
 use quoit_ring::NodeId;
 use serde_json::{Value, json};
@@ -77,7 +77,7 @@ impl Gaps {
     }
 }
 
-/// Asks these nodes for which replicas their parts of a snapshot do not count. A node of an earlier release cannot tell, and names none.
+/// Asks these nodes for which replicas their parts of a snapshot do not count.
 pub(super) async fn part_gaps(
     client: &Client,
     name: &str,
@@ -85,9 +85,6 @@ pub(super) async fn part_gaps(
 ) -> Vec<(NodeId, Result<PartGaps, String>)> {
     let answers = ask_nodes(nodes, ANSWER_TIMEOUT, |node| client.snapshot_gaps(node, name)).await;
     let gaps = answers.into_iter().map(|(node, answer)| match answer {
-        Some(Err(error)) if matches!(error.refusal(), Some((FailureCode::Protocol, _))) => {
-            (node, Ok(PartGaps::default()))
-        }
         Some(answer) => (node, answer.map_err(|error| crate::failure::one_line(&error))),
         None => (node, Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
     });

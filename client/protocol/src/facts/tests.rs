@@ -22,7 +22,8 @@ const TABLE: TableId = TableId(1);
 
 /// The version, the permission, the repetition, the outcome without an answer, the label and the line of the audit log.
 fn summary(request: &ClientRequest) -> String {
-    let Facts { version_min, needs, repeat, is_write, label, audit, .. } = request.facts();
+    let version_min = request.version_min();
+    let Facts { needs, repeat, is_write, label, audit, .. } = request.facts();
     let needs = match needs {
         Needs::Read(TABLE) => "read".to_owned(),
         Needs::Write(TABLE) => "write".to_owned(),
@@ -63,17 +64,17 @@ fn all_requests_have_the_listed_facts() {
     let transact = |work| Transact::new(vec![Step { table: TABLE, key: key(), work }], None, None);
     let check = ItemEdit { action: EditAction::Keep, ..edit.clone() };
     let all: Vec<(ClientRequest, &str)> = vec![
-        (hello.into(), "5 Connect Never - - -"),
+        (hello.into(), "8 Connect Never - - -"),
         (
             Get { head: head(), key: key(), at_least: Seen::default() }.into(),
-            "5 read Hedged - Get -",
+            "8 read Hedged - Get -",
         ),
-        (write(None, Expiry::TableDefault, false).into(), "5 write Never unknown Delete -"),
+        (write(None, Expiry::TableDefault, false).into(), "8 write Never unknown Delete -"),
         (
             write(Some(Bytes::new()), Expiry::AfterMs(1), true).into(),
-            "5 write Hedged unknown Put -",
+            "8 write Hedged unknown Put -",
         ),
-        (write(Some(Bytes::new()), Expiry::Never, false).into(), "6 write Never unknown Put -"),
+        (write(Some(Bytes::new()), Expiry::Never, false).into(), "8 write Never unknown Put -"),
         (
             Box::new(crate::past::ReadPast {
                 head: scan.head.clone(),
@@ -85,10 +86,10 @@ fn all_requests_have_the_listed_facts() {
             .into(),
             "8 read InSequence - Export -",
         ),
-        (crate::ScanDescending(scan.clone()).into(), "7 read Hedged - Scan -"),
+        (crate::ScanDescending(scan.clone()).into(), "8 read Hedged - Scan -"),
         (
             Box::new(crate::ScanFolders { scan: scan.clone(), folders: (0, "/".into()) }).into(),
-            "5 read Hedged - Scan -",
+            "8 read Hedged - Scan -",
         ),
         (
             Box::new(crate::GetPart {
@@ -96,60 +97,60 @@ fn all_requests_have_the_listed_facts() {
                 bytes: 0..1,
             })
             .into(),
-            "5 read Hedged - Get -",
+            "8 read Hedged - Get -",
         ),
-        (scan.into(), "5 read Hedged - Scan -"),
-        (export.clone().into(), "5 read Hedged - Export -"),
+        (scan.into(), "8 read Hedged - Scan -"),
+        (export.clone().into(), "8 read Hedged - Export -"),
         (
             Box::new(crate::ExportSpan { export: export.clone(), index: None, end: 9 }).into(),
-            "7 read Hedged - Export -",
+            "8 read Hedged - Export -",
         ),
-        (Box::new(query).into(), "7 read Hedged - Scan -"),
-        (crate::ExportKeys(export.clone()).into(), "7 read Hedged - Export -"),
-        (Box::new(ExportIndex { export, index: TableId(2) }).into(), "7 read Hedged - Export -"),
-        (ChangeTables::new(create).into(), "5 change InSequence unknown Table create_table t"),
+        (Box::new(query).into(), "8 read Hedged - Scan -"),
+        (crate::ExportKeys(export.clone()).into(), "8 read Hedged - Export -"),
+        (Box::new(ExportIndex { export, index: TableId(2) }).into(), "8 read Hedged - Export -"),
+        (ChangeTables::new(create).into(), "8 change InSequence unknown Table create_table t"),
         (
             ChangeTables::new(TableChange::Drop { name: name() }).into(),
-            "5 change Never unknown Table drop_table t",
+            "8 change Never unknown Table drop_table t",
         ),
-        (ChangeTables::new(alter).into(), "6 change Never unknown Table alter_table t"),
+        (ChangeTables::new(alter).into(), "8 change Never unknown Table alter_table t"),
         (
             ChangeTables::new(track).into(),
-            "7 change Never unknown Table alter_table t: feed off, drop index by-day",
+            "8 change Never unknown Table alter_table t: feed off, drop index by-day",
         ),
-        (AskStatus {}.into(), "5 Observe Never - Status -"),
-        (AskRecord {}.into(), "5 Connect Hedged - - -"),
-        (AcceptLoss { vnode: None }.into(), "5 Operate Never - Status accept_loss vnode all"),
-        (AskRepair::default().into(), "5 Observe Never - Status -"),
+        (AskStatus {}.into(), "8 Observe Never - Status -"),
+        (AskRecord {}.into(), "8 Connect Hedged - - -"),
+        (AcceptLoss { vnode: None }.into(), "8 Operate Never - Status accept_loss vnode all"),
+        (AskRepair::default().into(), "8 Observe Never - Status -"),
         (
             AskRepair { run: true, ..AskRepair::default() }.into(),
-            "5 Operate Never - Status run_repair",
+            "8 Operate Never - Status run_repair",
         ),
-        (snapshots(SnapshotAction::List).into(), "5 Observe Never - Status -"),
+        (snapshots(SnapshotAction::List).into(), "8 Observe Never - Status -"),
         (
             snapshots(SnapshotAction::Delete { name: name() }).into(),
-            "5 Operate Never - Status delete_snapshot t",
+            "8 Operate Never - Status delete_snapshot t",
         ),
         (
             snapshots(SnapshotAction::CreateWithId { name: name(), id: 1 }).into(),
-            "7 Operate Never - Status create_snapshot t",
+            "8 Operate Never - Status create_snapshot t",
         ),
-        (AskActivity {}.into(), "5 Observe Never - Status -"),
-        (AskMembers {}.into(), "6 Observe Hedged - Status -"),
+        (AskActivity {}.into(), "8 Observe Never - Status -"),
+        (AskMembers {}.into(), "8 Observe Hedged - Status -"),
         (
             ChangeMembers { change: MembersChange::Cancel, deadline_ms: 0 }.into(),
-            "6 Operate Never unknown Status cancel_plan",
+            "8 Operate Never unknown Status cancel_plan",
         ),
-        (change(KeyAction::Keep).into(), "6 write InSequence unknown Get -"),
-        (change(KeyAction::Delete).into(), "6 write InSequence unknown Delete -"),
-        (change(KeyAction::add(1, Some(1))).into(), "7 write InSequence unknown Put -"),
-        (transact(Work::get()).into(), "7 Connect Hedged - Transaction -"),
-        (transact(Work::Edit(check)).into(), "7 Connect InSequence - Transaction -"),
-        (transact(Work::Edit(edit.clone())).into(), "7 Connect InSequence unknown Transaction -"),
-        (EditKey::new(TABLE, key(), edit, None).into(), "7 write InSequence unknown Delete -"),
+        (change(KeyAction::Keep).into(), "8 write InSequence unknown Get -"),
+        (change(KeyAction::Delete).into(), "8 write InSequence unknown Delete -"),
+        (change(KeyAction::add(1, Some(1))).into(), "8 write InSequence unknown Put -"),
+        (transact(Work::get()).into(), "8 Connect Hedged - Transaction -"),
+        (transact(Work::Edit(check)).into(), "8 Connect InSequence - Transaction -"),
+        (transact(Work::Edit(edit.clone())).into(), "8 Connect InSequence unknown Transaction -"),
+        (EditKey::new(TABLE, key(), edit, None).into(), "8 write InSequence unknown Delete -"),
         (
             Box::new(ReadLane::new(TABLE, FeedId(1), Lane(0), LanePosition::End)).into(),
-            "7 read Hedged - Watch -",
+            "8 read Hedged - Watch -",
         ),
         (crate::RunScrub {}.into(), "8 Operate Never - Status run_scrub"),
         (crate::snapshot::AskPartGaps { name: name() }.into(), "8 Observe Never - Status -"),
@@ -159,34 +160,34 @@ fn all_requests_have_the_listed_facts() {
             "9 Connect Hedged - Status -",
         ),
         (crate::rights::AskTable { name: name() }.into(), "9 Connect Hedged - Status -"),
-        (AskTime {}.into(), "7 Connect Never - - -"),
-        (AskOrigins {}.into(), "7 Observe Never - Status -"),
+        (AskTime {}.into(), "8 Connect Never - - -"),
+        (AskOrigins {}.into(), "8 Observe Never - Status -"),
         (
             ChangeBackups { change: Box::new(BackupChange::Stop), deadline_ms: 0 }.into(),
-            "7 Operate Never unknown Status change_backups stop backups",
+            "8 Operate Never unknown Status change_backups stop backups",
         ),
-        (AskBackups { question: BackupQuestion::Progress }.into(), "7 Observe Never - Status -"),
+        (AskBackups { question: BackupQuestion::Progress }.into(), "8 Observe Never - Status -"),
         (
             AskBackups { question: BackupQuestion::Start(1, Inspection::Verify(None)) }.into(),
-            "7 Operate Never - Status verify_backups",
+            "8 Operate Never - Status verify_backups",
         ),
-        (AskDisks { action: DisksAction::List }.into(), "7 Observe Never - Status -"),
+        (AskDisks { action: DisksAction::List }.into(), "8 Observe Never - Status -"),
         (
             AskDisks { action: DisksAction::Replace(name()) }.into(),
-            "7 Operate Never unknown Status replace_disk t",
+            "8 Operate Never unknown Status replace_disk t",
         ),
         (
             AskDisks { action: DisksAction::Balance }.into(),
-            "7 Operate Never unknown Status balance_disks",
+            "8 Operate Never unknown Status balance_disks",
         ),
         (
             AskDisks { action: DisksAction::CheckSplit(quoit_ring::ShardCount::MAX) }.into(),
             "8 Operate Never - Status -",
         ),
-        (access(AccessAction::Show).into(), "7 Operate Never - Status -"),
+        (access(AccessAction::Show).into(), "8 Operate Never - Status -"),
         (
             access(AccessAction::Change(Box::new(AccessChange::Forget(name())))).into(),
-            "7 Operate Never unknown Status change_access forget the roles of t",
+            "8 Operate Never unknown Status change_access forget the roles of t",
         ),
     ];
     let kinds: BTreeSet<u8> = all.iter().map(|(request, _)| request.kind()).collect();

@@ -5,11 +5,11 @@ use quoit_ring::tracking::{FeedId, Lane};
 use quoit_ring::{Epoch, HybridTime, TableId};
 use serde::{Deserialize, Serialize};
 
-use super::{FeedEvent, TRACKING_SINCE, lane_partition};
+use super::{FeedEvent, lane_partition};
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::{Head, Key};
 
-/// Reads events of one lane. Any node answers; the lane's publisher does so soonest. Since protocol 7.
+/// Reads events of one lane. Any node answers; the lane's publisher does so soonest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadLane {
     /// Common fields, with the tracked table. The level does not matter.
@@ -116,7 +116,6 @@ impl Describe for ReadLane {
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            version_min: TRACKING_SINCE,
             target: Target::Partition(&self.head, &self.partition),
             needs: Needs::Read(self.head.table),
             repeat: Repeat::Hedged,

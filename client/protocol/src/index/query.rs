@@ -1,10 +1,9 @@
-//! The requests that read an index. They name the table of the items, whose replicas and rights the index shares. Since protocol 7.
+//! The requests that read an index. They name the table of the items, whose replicas and rights the index shares.
 
 use quoit_ring::TableId;
 use serde::{Deserialize, Serialize};
 
 use crate::facts::{Blank, Describe, Facts, Part};
-use crate::feed::TRACKING_SINCE;
 use crate::{Export, Page, Scan};
 
 /// Reads a page of the entries with one partition key.
@@ -24,7 +23,7 @@ impl Describe for QueryIndex {
     type Answer = IndexPage;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: TRACKING_SINCE, ..self.scan.facts() }
+        self.scan.facts()
     }
 
     fn blank(&mut self) -> Blank<'_> {
@@ -50,7 +49,7 @@ impl Describe for ExportIndex {
     type Answer = IndexPage;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { version_min: TRACKING_SINCE, ..self.export.facts() }
+        self.export.facts()
     }
 
     fn blank(&mut self) -> Blank<'_> {

@@ -1,14 +1,12 @@
 //! The encoding of table changes, which must stay as released nodes know it.
 
-use quoit_protocol::{
-    ChangeTables, ClientRequest, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, TableChange,
-};
+use quoit_protocol::{ChangeTables, ClientRequest, TableChange};
 use quoit_ring::{DefaultTtl, Level, TableAlteration, TableOptions};
 
 use crate::requests::{check_damaged, frame_of};
 
 /// Table changes with their encoding and the client protocol that introduced them.
-fn samples() -> [(TableChange, &'static [u8], u16); 4] {
+fn samples() -> [(TableChange, &'static [u8]); 4] {
     let name = || "t".to_owned();
     let some = TableAlteration {
         read_level: Some(Level::One),
@@ -20,22 +18,15 @@ fn samples() -> [(TableChange, &'static [u8], u16); 4] {
         (
             TableChange::Create { name: name(), options: TableOptions::default() },
             b"\x92\x81\xa6Create\x92\xa1t\x96\x03\x03\x03\xa6Latest\xc0\xc2\x05",
-            PROTOCOL_VERSION_MIN,
         ),
-        (
-            TableChange::Drop { name: name() },
-            b"\x92\x81\xa4Drop\x91\xa1t\x05",
-            PROTOCOL_VERSION_MIN,
-        ),
+        (TableChange::Drop { name: name() }, b"\x92\x81\xa4Drop\x91\xa1t\x05"),
         (
             TableChange::Alter { name: name(), alteration: some },
             b"\x92\x81\xa5Alter\x92\xa1t\x93\x00\xc0\x81\xacMilliseconds\x09\x05",
-            6,
         ),
         (
             TableChange::Alter { name: name(), alteration: forever },
             b"\x92\x81\xa5Alter\x92\xa1t\x93\xc0\xc0\xa7Forever\x05",
-            6,
         ),
     ]
 }
@@ -46,9 +37,8 @@ fn request_of(change: TableChange) -> ClientRequest {
 
 #[test]
 fn a_change_has_the_bytes_that_it_always_had_and_is_read_again() {
-    for (change, bytes, version) in samples() {
-        assert_eq!((change.table(), change.version_min()), ("t", version));
-        assert!((PROTOCOL_VERSION_MIN..=PROTOCOL_VERSION).contains(&version));
+    for (change, bytes) in samples() {
+        assert_eq!(change.table(), "t");
         let message = request_of(change);
         let frame = frame_of(&message);
         assert_eq!(&frame.body[..], bytes, "{message:?}");

@@ -5,7 +5,7 @@ use quoit_ring::TableId;
 
 use crate::requests::{check_damaged, frame_of};
 
-/// Nodes with protocol 6 must understand ascending scans, so the direction is no field.
+/// The direction is no field, as in the previous release.
 #[test]
 fn the_direction_of_a_scan_is_in_the_kind_of_its_frame() {
     let (partition, from, to) = ("p".into(), "a".into(), Some("b".into()));

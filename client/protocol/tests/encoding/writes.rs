@@ -1,10 +1,8 @@
-//! The encoding of writes, which nodes with client protocol 5 must be able to read.
+//! The encoding of writes, which the previous release must be able to read.
 
 use bytes::Bytes;
-use quoit_protocol::expiry::{fields, version_min};
-use quoit_protocol::{
-    ClientRequest, Expiry, Head, Key, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Write,
-};
+use quoit_protocol::expiry::fields;
+use quoit_protocol::{ClientRequest, Expiry, Head, Key, Write};
 use quoit_ring::{ConfigurationNumber, HybridTime, TableId, VnodeIndex, WallTime};
 
 use crate::requests::{check_damaged, frame_of};
@@ -39,16 +37,14 @@ const FIRST_FIELDS: &[u8] =
     b"\x96\x01\x03\x01\x05\x09\xc0\x92\xc4\x01k\xc4\x00\xc4\x01v\x07\xc4\x00";
 
 #[test]
-fn only_what_client_protocol_5_cannot_state_is_an_additional_field() {
-    let samples: [(Expiry, u8, &[u8], u16); 4] = [
-        (Expiry::TableDefault, 0x97, b"\xc0\xc0", PROTOCOL_VERSION_MIN),
-        (Expiry::AfterMs(9), 0x97, b"\x09\xc0", PROTOCOL_VERSION_MIN),
-        (Expiry::Never, 0x98, b"\xc0\xc0\xa5Never", 6),
-        (Expiry::AtMs(9), 0x98, b"\xc0\xc0\x81\xa4AtMs\x09", 6),
+fn only_what_the_time_to_live_cannot_state_is_an_additional_field() {
+    let samples: [(Expiry, u8, &[u8]); 4] = [
+        (Expiry::TableDefault, 0x97, b"\xc0\xc0"),
+        (Expiry::AfterMs(9), 0x97, b"\x09\xc0"),
+        (Expiry::Never, 0x98, b"\xc0\xc0\xa5Never"),
+        (Expiry::AtMs(9), 0x98, b"\xc0\xc0\x81\xa4AtMs\x09"),
     ];
-    for (expiry, length, last_fields, version) in samples {
-        assert_eq!(version_min(expiry), version);
-        assert!(version <= PROTOCOL_VERSION);
+    for (expiry, length, last_fields) in samples {
         let message = request_of(expiry);
         let frame = frame_of(&message);
         assert_eq!(

@@ -135,11 +135,6 @@ impl World {
         self.handle(Event::Received { link, request, response: welcome(node, record(1, members)) })
     }
 
-    /// Makes all nodes speak this client protocol.
-    fn set_version(&mut self, version: u16) {
-        self.session.peers.nodes.values_mut().for_each(|peer| peer.version = version);
-    }
-
     fn hello(&mut self, link: LinkId) -> u64 {
         match self.handle(Event::Opened { link }).as_slice() {
             [Effect::Send { request, message: ClientRequest::Hello(_), .. }] => *request,

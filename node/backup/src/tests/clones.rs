@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quoit_ring::backup::{BackupChange, BackupTime, LINEAGE_SINCE, LineageChange};
+use quoit_ring::backup::{BackupChange, BackupTime, LineageChange};
 use quoit_ring::{ClusterRecord, NodeId, WallTime};
 
 use super::N1;
@@ -216,7 +216,7 @@ fn without_the_voters_only_a_process_that_has_had_a_claim_writes() {
 fn backups_go_on_while_the_record_cannot_have_claims() {
     let world = super::backed_up();
     let voters = Voters { are_away: true, ..Voters::of(&world.record) };
-    assert!(voters.record().version() < LINEAGE_SINCE);
+    assert!(!voters.record().is_upgraded());
     let claimed = Claimant::new(N1, 1, 0, 0).claim(&world.series(), &voters, None);
     assert!(matches!(claimed, Ok(None)));
 }

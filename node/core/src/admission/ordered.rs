@@ -1,6 +1,6 @@
 //! The checks of writes in ordered tables, buckets and tables of volumes.
 //!
-//! The client library keeps the directory of such a table. Programs of earlier releases take it for an ordinary `register` table, so a
+//! The client library keeps the directory of such a table. Another program may take it for an ordinary `register` table, so a
 //! key that they created would be missing from all listings.
 
 use quoit_protocol::change::{KeyAction, may_create};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition, unbind_context};
-use quoit_protocol::edit::{ATTEMPTS_SINCE, EditAction, EditKey};
+use quoit_protocol::edit::{EditAction, EditKey};
 use quoit_protocol::past::RESTORING_CONTEXT;
 use quoit_protocol::{Expiry, Failure, FailureCode, Head, Key, Write, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, Level};
@@ -18,7 +18,6 @@ use crate::cluster::Cluster;
 use crate::coordinator::register::{
     Action, Attempt, Condition, NewValue, RegisterRequest, RegisterTask,
 };
-use crate::messages::handshake::{EXTENSION_SINCE, LAYOUT_SINCE, RULES_SINCE};
 use crate::messages::operation::{Origin, Routing, not_done};
 use crate::messages::peer::{Forward, ForwardChange, ForwardEdit, PeerMessage, PeerTask};
 use crate::shard::known_writes;
@@ -26,10 +25,6 @@ use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::expiry::{ValueExpiry, corrected_time};
 use crate::turn::rebuilds::Rebuild;
-
-/// The first version of the peer protocol in which a forwarded change may have [`KeyAction::PutExpiring`] or
-/// [`KeyAction::AddExpiring`].
-const EXPIRING_SINCE: u16 = 7;
 
 /// A client's request to write, change or edit one key, or the task of a background job. Only `register` tables have changes and edits.
 #[derive(Debug)]
@@ -81,33 +76,6 @@ impl KeyMessage {
         Some(ChangeName::of_id((high, low)))
     }
 
-    /// The oldest peer protocol whose coordinators serve the request well: earlier ones fail a repeated call if they cannot find it.
-    pub(crate) fn peer_version_wanted(&self) -> u16 {
-        match self {
-            Self::Edit(edit) if edit.may_be_made_again => ATTEMPTS_SINCE,
-            _ => self.peer_version_min(),
-        }
-    }
-
-    /// The oldest peer protocol in which the request can be forwarded.
-    pub(crate) fn peer_version_min(&self) -> u16 {
-        match self {
-            Self::Change(ChangeKey { condition: KeyCondition::Context(context), .. })
-                if unbind_context(context).1.is_some() =>
-            {
-                RULES_SINCE
-            }
-            Self::Change(ChangeKey {
-                action: KeyAction::PutExpiring { .. } | KeyAction::AddExpiring { .. },
-                ..
-            }) => EXPIRING_SINCE,
-            Self::Change(ChangeKey { is_listed: true, .. }) | Self::Edit(_) | Self::Task(_) => {
-                EXTENSION_SINCE
-            }
-            Self::Write(_) | Self::Change(_) => LAYOUT_SINCE,
-        }
-    }
-
     /// The message that forwards the request to another node, with these common fields.
     pub(crate) fn into_forward(self, head: Head) -> PeerMessage {
         match self {
@@ -125,8 +93,8 @@ impl KeyMessage {
     }
 }
 
-/// The time at which the client has sent an idempotent write, if it has seen any. Clients with an older protocol send such
-/// a write to several nodes, and one of them may get to it long after the answer. Like a change, it is made only if the
+/// The time at which the client has sent an idempotent write, if it has seen any. The library sends changes instead. Another
+/// client may send such a write to several nodes, and one of them may get to it long after the answer. Like a change, it is made only if the
 /// key's list of changes goes back to this time. Otherwise it could replace later writes.
 fn begin_of(write: &Write) -> Option<HybridTime> {
     write.write_id.map(|_| write.head.time).filter(|time| *time > HybridTime::ZERO)

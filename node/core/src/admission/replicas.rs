@@ -84,7 +84,7 @@ fn quorum_of(
     let near = cluster.near();
     let record = cluster.record()?;
     record.quorum(level, routing.placement, replicas, near).map_err(|error| {
-        let is_leaving = record.layout.as_ref().is_some_and(|it| it.is_leaving(cluster.own()));
+        let is_leaving = record.layout().is_leaving(cluster.own());
         let when = if is_leaving { "any more" } else { "yet" };
         let message = match error {
             QuorumError::NoReplicas => format!(

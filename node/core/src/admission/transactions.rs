@@ -71,7 +71,6 @@ pub(crate) fn admit_call(
         is_repeated,
         is_read_only,
         steps,
-        version_refusal: None,
     })
 }
 

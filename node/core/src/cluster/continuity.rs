@@ -8,7 +8,7 @@
 //!
 //! - **How many members must answer.** Half of them, rounded down. Together with the node itself they are a majority.
 //!   The node waits a little longer for further answers. Answers of unconfirmed members count too; otherwise a cluster
-//!   could not start as a whole. Once members have joined or left, only those that own virtual nodes are awaited:
+//!   could not start as a whole. Only members that own virtual nodes are awaited:
 //!   otherwise new members that have died could prevent a start.
 //! - **Other datacenters** may be out of reach for hours. So, if datacenters count separately, half of the other members
 //!   in the node's own datacenter are enough after a while. This does not hold for a new disk: if all disks of a datacenter
@@ -297,7 +297,7 @@ impl Continuity {
         self.named = Life { incarnation, starts: 0, sequence: 0 };
     }
 
-    /// Sets the members that own virtual nodes in a record with a layout. `near` are those of them that are in this node's
+    /// Sets the members that own virtual nodes. `near` are those of them that are in this node's
     /// datacenter, if datacenters count separately.
     pub(crate) fn on_owners(&mut self, owners: BTreeSet<NodeId>, near: BTreeSet<NodeId>) {
         self.owners = Some(owners);

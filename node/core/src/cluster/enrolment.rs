@@ -77,7 +77,7 @@ impl EmptyNode {
 
     /// The answer to each request of `quoit init`, from a node for which this number of shards fits.
     pub fn vacancy(&self, shards: ShardCount) -> Vacancy {
-        let abilities = Some(Abilities { version: PEER_VERSION, shards });
+        let abilities = Abilities { version: PEER_VERSION, shards };
         Vacancy { applicant: self.applicant.clone(), genesis: self.genesis.clone(), abilities }
     }
 

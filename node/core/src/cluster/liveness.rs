@@ -28,10 +28,8 @@ struct Peer {
     connected: bool,
     /// Whether the peer's shard has said that it has no disk. It then counts as disconnected.
     is_stopped: bool,
-    /// The version of the peer protocol on this connection; 0 if not connected.
-    version: u16,
-    /// The version of the peer protocol on the latest connection, also if that is lost.
-    last_version: u16,
+    /// Whether the peer ran the previous release on the latest connection, also if that is lost.
+    is_previous: bool,
     /// The version of the cluster record that the peer has last announced on this connection; 0 if none.
     epoch: Epoch,
     /// Whether gossip suspects that the peer is dead.
@@ -80,16 +78,13 @@ impl Liveness {
     pub fn on_connected(&mut self, node: NodeId, version: u16) {
         let peer = self.peers.entry(node).or_default();
         peer.connected = true;
-        peer.version = version;
-        peer.last_version = version;
+        peer.is_previous = version < quoit_ring::VERSION;
     }
 
     /// Notes that the connection to a peer is lost.
     pub fn on_disconnected(&mut self, node: NodeId) {
         let peer = self.peers.entry(node).or_default();
         (peer.connected, peer.is_stopped) = (false, false);
-        // The peer may restart with another version, and send requests before this node has connected to it.
-        peer.version = 0;
         peer.epoch = Epoch(0);
     }
 
@@ -146,21 +141,9 @@ impl Liveness {
         self.peers.get(&node).is_some_and(Peer::is_usable)
     }
 
-    /// Whether a peer is connected and uses at least this version of the peer protocol.
-    pub fn speaks(&self, node: NodeId, version: u16) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.version >= version && !peer.is_stopped)
-    }
-
-    /// Whether a peer has used at least this version of the peer protocol when it was last connected.
-    pub(crate) fn has_spoken(&self, node: NodeId, version: u16) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.last_version >= version)
-    }
-
-    /// The peers that have used an earlier version than this when they were last connected.
-    pub(crate) fn older_than(&self, version: u16) -> impl Iterator<Item = NodeId> {
-        let older =
-            self.peers.iter().filter(move |(_, peer)| (1..version).contains(&peer.last_version));
-        older.map(|(node, _)| *node)
+    /// The peers that ran the previous release when they were last connected.
+    pub(crate) fn of_previous_release(&self) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.is_previous).map(|(node, _)| *node)
     }
 
     /// Whether a peer is connected and gossip considers it alive.

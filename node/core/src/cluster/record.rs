@@ -14,10 +14,13 @@
 //! **A member that has a new address.** If a node's configuration and the record have different addresses for it, the
 //! node proposes a record with the address of the configuration. The same holds for its name and its host name.
 //!
+//! **A record of an earlier release** may lack a layout or an extension. The rest of the core sees it [reshaped](ClusterRecord::reshaped),
+//! and this node proposes that form as the next version. Until then, members of the previous release cannot repair with this node.
+//!
 //! **Shards.** Each shard follows the record by itself. Only the first one votes and proposes, also for the others.
 //!
 //! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
-//! cluster, for example, stops as soon as it follows the record without it. So from the first change of members on, a voter that
+//! cluster, for example, stops as soon as it follows the record without it. So a voter that
 //! has accepted a record and hears of no decision proposes this record again.
 
 mod acceptor;
@@ -72,19 +75,17 @@ pub struct RecordConsensus<O> {
     /// The incarnations that the record must name for the other shards of this member.
     incarnations: BTreeMap<ShardId, u64>,
     genesis: Genesis,
-    /// The number of shards in the first record that this node proposes.
-    pub(crate) first_shards: ShardCount,
-    /// The version of the first record, if this node proposes it; `None` while it waits for further members.
-    pub(crate) first_version: Option<u16>,
-    /// Whether all members can read a record that keeps the quota of a dropped table.
-    pub(crate) may_keep_quotas: bool,
+    /// The number of shards in the first record that this node proposes, and whether that record is upgraded.
+    pub(crate) first: (ShardCount, bool),
     /// The names and host names in the configuration.
     names: Names,
-    /// Whether all members can read a record with an extension.
-    may_extend: bool,
     /// [`Genesis::hash`], which each attempt to connect to a peer needs.
     genesis_hash: u64,
+    /// The record in force. It is always [in shape](ClusterRecord::is_in_shape).
     current: Option<SharedRecord>,
+    /// The record in force as it was decided, if that is not in shape.
+    outdated: Option<SharedRecord>,
+    /// The hash of the record in force as it was decided.
     current_hash: u64,
     /// Whether `current` has a `register` table. Each answer to a forwarded request depends on this.
     has_registers: bool,
@@ -161,25 +162,21 @@ impl<O: Clone> RecordConsensus<O> {
         let rank = genesis.members.iter().take_while(|member| member.id < node).count() as u64;
         let pause_ms = 100 + 400 * rank + random.below(100);
         let first_try = now.plus_ms(if genesis.members.len() == 1 { 0 } else { pause_ms });
-        let current_hash = state.record.as_ref().map_or(0, record_hash);
-        let has_registers = state.record.as_ref().is_some_and(ClusterRecord::has_registers);
-        Self {
+        let mut consensus = Self {
             node,
             shard: ShardId::WHOLE,
             incarnations: BTreeMap::new(),
-            first_shards: ShardCount::ONE,
-            first_version: Some(0),
-            may_keep_quotas: false,
+            first: (ShardCount::ONE, false),
             propose_at: state.record.is_none().then_some(first_try),
             finish_at: None,
             failed_tries: 0,
             names: Names::default(),
-            may_extend: false,
             genesis_hash: genesis.hash(Names::NONE),
             genesis,
-            current: state.record.map(SharedRecord::from),
-            current_hash,
-            has_registers,
+            current: None,
+            outdated: None,
+            current_hash: 0,
+            has_registers: false,
             adopting: VecDeque::new(),
             after_era: None,
             vote: state.vote,
@@ -199,7 +196,16 @@ impl<O: Clone> RecordConsensus<O> {
             votes_as: None,
             has_disk: true,
             events: Vec::new(),
-        }
+        };
+        state.record.into_iter().for_each(|record| consensus.put_into_force(record));
+        consensus
+    }
+
+    fn put_into_force(&mut self, record: ClusterRecord) {
+        self.current_hash = record_hash(&record);
+        self.has_registers = record.has_registers();
+        self.outdated = (!record.is_in_shape()).then(|| record.clone().into());
+        self.current = Some(record.reshaped().into());
     }
 
     /// Takes the reports for the node. Call this after passing on a message, a change, a setting, the result of a save or a
@@ -227,12 +233,6 @@ impl<O: Clone> RecordConsensus<O> {
         }
     }
 
-    /// Sets whether all members can read a record with an extension. If so, this node may propose one with its names.
-    pub fn set_may_extend(&mut self, may_extend: bool, now: Instant, effects: &mut Effects) {
-        self.may_extend = may_extend;
-        self.work_on_changes(now, effects);
-    }
-
     /// The record in force.
     pub fn current(&self) -> Option<&ClusterRecord> {
         self.current.as_deref()
@@ -241,6 +241,11 @@ impl<O: Clone> RecordConsensus<O> {
     /// The record in force, in the shared form that is sent to clients.
     pub fn current_shared(&self) -> Option<&SharedRecord> {
         self.current.as_ref()
+    }
+
+    /// The record in force as it was decided. Only this form may reach a node or a shard that follows it, because peers compare hashes.
+    pub(crate) fn decided(&self) -> Option<&SharedRecord> {
+        self.outdated.as_ref().or(self.current.as_ref())
     }
 
     /// Version of the record in force; 0 without a record.
@@ -430,7 +435,7 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     fn send_record(&mut self, to: NodeId, effects: &mut Effects) {
-        if let Some(record) = self.current().cloned() {
+        if let Some(record) = self.decided().map(|it| ClusterRecord::clone(it)) {
             self.send(to, 0, Box::new(Decided { record }).into(), effects);
         }
     }
@@ -504,16 +509,15 @@ impl<O: Clone> RecordConsensus<O> {
             effects.push(Effect::Note(format!("the cluster record cannot be saved: {reason}")));
             return;
         }
-        self.current_hash = record_hash(&record);
-        self.has_registers = record.has_registers();
-        effects.push(Effect::Publish { key: "epoch", value: record.epoch.to_string() });
-        effects.push(Effect::FollowRecord(Box::new(record.clone())));
-        if self.proposal.as_ref().is_some_and(|proposal| proposal.epoch <= record.epoch) {
+        let epoch = record.epoch;
+        self.put_into_force(record);
+        effects.push(Effect::Publish { key: "epoch", value: epoch.to_string() });
+        effects.extend(self.current().cloned().map(Box::new).map(Effect::FollowRecord));
+        if self.proposal.as_ref().is_some_and(|proposal| proposal.epoch <= epoch) {
             self.proposal = None;
         }
         self.propose_at = None;
         self.failed_tries = 0;
-        self.current = Some(record.into());
         self.events.push(RecordEvent::NewRecord);
         self.expect_new_era_again();
         self.end_decided_changes();

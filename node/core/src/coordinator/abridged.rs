@@ -7,15 +7,8 @@ use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::codec;
 use smallvec::SmallVec;
 
-use crate::cluster::Cluster;
 use crate::cluster::quorum::Tally;
-use crate::messages::handshake::ABRIDGED_SINCE;
-use crate::messages::peer::{Detail, WireSet};
-
-/// What a replica is to send if another one sends its whole set.
-pub(super) fn least_detail(node: NodeId, cluster: &Cluster) -> Detail {
-    if cluster.liveness.speaks(node, ABRIDGED_SINCE) { Detail::Abridged } else { Detail::Set }
-}
+use crate::messages::peer::WireSet;
 
 /// The abridged answers about one key that wait for a whole one, each with its floor. The tally still waits for their replicas.
 #[derive(Debug, Default)]

@@ -16,22 +16,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quoit_protocol::Seen;
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
+use quoit_ring::{ConflictPolicy, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::version::{Actor, Dot, OutOfLineValue, SiblingSet, Version, VersionVector};
 
-use crate::cluster::Cluster;
-
-/// The first version of the peer protocol with requests for a part of a key's values.
-const PARTS_SINCE: u16 = 6;
-
 /// Upper bound of the bytes that an answer has for each sibling in addition to its value.
 const SIBLING_BYTES: usize = 64;
-
-/// Whether a node can be asked for a part of a key's values.
-pub(super) fn gives_parts(node: NodeId, cluster: &Cluster) -> bool {
-    cluster.understands(node, PARTS_SINCE)
-}
 
 /// The last sibling that fits into an answer of `bytes_max` bytes, counted from the oldest; `None` if all fit.
 /// The first live sibling always counts as fitting, so that every answer makes progress.

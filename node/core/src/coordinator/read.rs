@@ -58,8 +58,8 @@ use smallvec::SmallVec;
 
 use self::registers::Dissent;
 use super::abridged::AbridgedAnswers;
-use super::floors::{Floors, understands_floors};
-use super::portion::{SplitMerge, gives_parts};
+use super::floors::Floors;
+use super::portion::SplitMerge;
 use super::{Repetition, describe_refusal, is_of_other_record, reading_order, too_few_answers};
 use crate::cluster::quorum::Tally;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
@@ -275,13 +275,12 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
     ) {
         let head = self.routing.head(turn.time(), turn.instant(), self.deadline);
-        let after =
-            after.filter(|_| gives_parts(node, turn.cluster)).map(|dot| (dot.time, dot.actor.0));
+        let after = after.map(|dot| (dot.time, dot.actor.0));
         let read = PeerRead {
             head,
             key: self.key.clone(),
             detail,
-            takes_floor: understands_floors(node, turn.cluster),
+            takes_floor: true,
             after,
             part: self.wanted_part(turn).filter(|_| node == turn.own() && first_slot == READ_SLOT),
         };

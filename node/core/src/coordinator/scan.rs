@@ -158,10 +158,6 @@ impl ScanOperation {
             is_other_record: false,
             repetition: Repetition::No,
         };
-        if let Some(failure) = scan.parts.outdated_replica(turn.cluster) {
-            turn.refuse(scan.parts.origin, failure);
-            return (scan, Progress::Done);
-        }
         scan.ask_first(turn);
         let progress = scan.conclude(turn);
         (scan, progress)
@@ -188,7 +184,7 @@ impl ScanOperation {
                 if slot / ROUND_SLOTS == self.round
                     && self.parts.tally.node(usize::from(slot % ROUND_SLOTS)) == Some(from) =>
             {
-                self.floors.note_again(from, floor);
+                self.floors.note(from, floor);
                 self.on_page(from, page, turn)
             }
             ReplicaAnswer::Merge(merged) if slot >= WRITE_BACK_SLOT => {

@@ -23,7 +23,6 @@ use crate::cluster::quorum::Tally;
 use crate::coordinator::{
     OTHER_RECORD_MS, describe_refusal, is_of_other_record, reading_order, too_few_answers,
 };
-use crate::messages::handshake::EXTENSION_SINCE;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::Refusal;
 use crate::messages::rows::{PeerRows, RowRange, WireIndexRow};
@@ -188,10 +187,7 @@ impl LocalQuery {
         let cluster = turn.cluster;
         let mut free = reading_order(tally, id.number(), turn);
         free.retain(|it| {
-            tally.is_unasked(*it)
-                && !tally.is_learner(*it)
-                && cluster.is_reachable(*it)
-                && cluster.understands(*it, EXTENSION_SINCE)
+            tally.is_unasked(*it) && !tally.is_learner(*it) && cluster.is_reachable(*it)
         });
         let Some(node) = tally.most_helpful(free.into_iter()) else { return false };
         tally.ask(node);

@@ -405,7 +405,7 @@ impl Learner {
                 waits.insert(Wait::FreeDisk);
             }
             if progress.needs_accepted_loss(record) {
-                let dead = record.layout.iter().flat_map(|layout| &layout.dead).copied();
+                let dead = record.layout().dead.iter().copied();
                 let mut owners = dead.filter(|node| record.has_seat(*node, progress.running.vnode));
                 let returned = owners.find(|node| liveness.is_connected(*node));
                 waits.insert(returned.map_or(Wait::AcceptedLoss, Wait::Returned));

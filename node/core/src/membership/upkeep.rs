@@ -21,8 +21,6 @@ const LEARNER_LOST_MS: u64 = 2_000;
 const TURN_MS: u64 = 300;
 /// Number of voters below which a cluster goes only if it has too few members, or if a voter is dead.
 const VOTERS_WANTED: usize = 3;
-/// The oldest peer protocol whose nodes accept a record with fewer members than a table's N.
-const FEW_MEMBERS_SINCE: u16 = 7;
 
 /// What this node has seen of the other members' moves.
 #[derive(Debug, Default)]
@@ -54,7 +52,7 @@ impl Upkeep {
         leftover_vnodes: &LeftoverVnodes,
     ) -> Vec<Change> {
         let Some(record) = turn.cluster.consensus.current() else { return Vec::new() };
-        let Some(layout) = &record.layout else { return Vec::new() };
+        let layout = record.layout();
         let own = turn.own();
         let is_up = |node: NodeId| turn.cluster.is_running(node);
         let view = View { record, layout, own, is_up };
@@ -62,8 +60,6 @@ impl Upkeep {
         let is_clear =
             !leftover_vnodes.has_any && hints.all_queues().is_empty() && !hints.has_unsaved();
         let mut changes = self.changes(&view, is_clear, turn.instant());
-        let is_upgraded = |node| turn.cluster.understands(node, FEW_MEMBERS_SINCE);
-        view.keep_members_for_older_nodes(&mut changes, is_upgraded);
         let departure = Change::Depart(own);
         self.is_departing = changes.contains(&departure);
         // Clients close their connections to a node that has departed, so its forwarded writes would end as unknown.
@@ -225,27 +221,6 @@ impl<F: Fn(NodeId) -> bool> View<'_, F> {
         let is_proposer = self.is_proposer();
         let dead = self.layout.dead.iter().filter(|_| is_proposer);
         own.chain(dead).filter(|node| may_depart(node)).copied().map(Change::Depart).collect()
-    }
-
-    /// Takes back the departures after which the record would have fewer members than a table's N, unless all living members
-    /// are known to accept such a record. An older node could follow no later version.
-    fn keep_members_for_older_nodes(
-        &self,
-        changes: &mut Vec<Change>,
-        is_upgraded: impl Fn(NodeId) -> bool,
-    ) {
-        let mut members = self.record.members.iter().map(|member| member.id);
-        if self.record.needs_version_7()
-            || members.all(|node| self.layout.is_dead(node) || is_upgraded(node))
-        {
-            return;
-        }
-        let needed = self.record.replication_max().map_or(0, usize::from);
-        let mut spare = self.record.members.len().saturating_sub(needed);
-        changes.retain(|change| match change {
-            Change::Depart(_) => spare.checked_sub(1).inspect(|left| spare = *left).is_some(),
-            _ => true,
-        });
     }
 }
 

@@ -104,7 +104,7 @@ impl Wait {
 
 /// The reasons that concern a node which proposes moves or is to leave, whatever its moves are.
 pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints) -> Vec<Wait> {
-    let Some(layout) = &record.layout else { return Vec::new() };
+    let layout = record.layout();
     let own = cluster.config.node;
     let is_here = |node: &NodeId| *node == own || cluster.liveness.is_connected(*node);
     let may_depart = layout.is_leaving(own) && record.owned_vnodes(own) == 0;

@@ -1,4 +1,4 @@
-//! The messages about receipts and fences (`internals/items.md`). Since peer protocol 8.
+//! The messages about receipts and fences (`internals/items.md`).
 
 use quoit_ring::{Epoch, HybridTime, NodeId, VnodeIndex};
 use serde::{Deserialize, Serialize};

@@ -14,8 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::messages::tasks::WireDot;
 
-/// The first version of the peer protocol whose nodes let a [reservation](Decision::reservation) expire.
-pub(crate) const RESERVATIONS_SINCE: u16 = 9;
 /// What a reservation has in place of a try. No node draws this dot.
 const NO_TRY: WireDot = WireDot(HybridTime::ZERO, 0);
 

@@ -1,4 +1,4 @@
-//! The messages about the flag that a replica has for a key of a `latest` or `siblings` table. Since peer protocol 7.
+//! The messages about the flag that a replica has for a key of a `latest` or `siblings` table.
 
 use bytes::Bytes;
 use quoit_protocol::Key;

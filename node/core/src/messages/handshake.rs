@@ -4,7 +4,7 @@
 //! handshake compares the rest:
 //! - the id of the cluster;
 //! - the list of initial members, because nodes with different lists would propose different first records (not needed
-//!   once members have changed);
+//!   once one of them has a record);
 //! - the hash of the cluster record, because one version must have one content on all nodes;
 //! - the ring key, because clusters that were created with one secret have the same id;
 //! - the shard, because each talks only to the same shard of its peers.
@@ -23,24 +23,10 @@ use std::hash::Hasher;
 /// The newest peer protocol that this program speaks.
 ///
 /// Messages are encoded as arrays, and a node refuses an array with more fields than it knows. So a new field is sent
-/// only to peers that speak the version in which the field was added:
-/// - 6: the floors in [`ReadAnswer`](crate::messages::peer::ReadAnswer), [`PageAnswer`](crate::messages::peer::PageAnswer)
-///   and [`PeerMerge`](crate::messages::peer::PeerMerge); the expiry in [`Forward`](crate::messages::peer::Forward); and everything about
-///   changes of members, about `register` tables and about datacenters that count separately.
-/// - 7 to 9: each message and field whose documentation names this version.
-pub const PEER_VERSION: u16 = 9;
-/// The oldest peer protocol whose nodes know contexts that are bound to an epoch, and the cuts and parked keys in the states of lanes.
-pub const RULES_SINCE: u16 = 8;
-/// The oldest peer protocol that has abridged sets, and entries of indexes that are written without promises.
-pub const ABRIDGED_SINCE: u16 = 8;
-/// The oldest peer protocol that has changes of members and `register` tables. From the first such change on, and as
-/// long as there is such a table, a node talks only to peers that speak it.
-pub const LAYOUT_SINCE: u16 = 6;
-/// The oldest peer protocol that has [`quoit_ring::Extension`]. Once the record has an extension, a node talks only to
-/// peers that speak this protocol.
-pub const EXTENSION_SINCE: u16 = quoit_ring::Extension::SINCE;
+/// only once no member runs the previous release (`node::upgrade`).
+pub const PEER_VERSION: u16 = quoit_ring::VERSION;
 /// The oldest peer protocol that this program speaks.
-pub const PEER_VERSION_MIN: u16 = 5;
+pub const PEER_VERSION_MIN: u16 = quoit_ring::PREVIOUS_VERSION;
 
 /// The settings from which a cluster makes its first record. They must be the same in the configuration of every
 /// initial member.
@@ -71,7 +57,7 @@ impl Genesis {
 
 /// A 64-bit hash of a record's content.
 ///
-/// The notes that tables were altered are left out: nodes of older versions drop them, and must get the same hash.
+/// The notes that tables were altered are left out, as in the previous release, which must get the same hash.
 pub fn record_hash(record: &ClusterRecord) -> u64 {
     if !record.tables.iter().any(|table| table.is_altered) {
         return hash_of(record);
@@ -109,18 +95,18 @@ pub struct PeerHello {
     pub epoch: Epoch,
     /// [`record_hash`] of this record; 0 without a record.
     pub record_hash: u64,
-    /// `None` without a record. Since peer protocol 7: see [`PeerHello::for_version`].
+    /// `None` without a record. The previous release may leave out this field and the next ones.
     #[serde(default)]
     pub lineage: Option<Lineage>,
-    /// The sender's shard. Since peer protocol 7.
+    /// The sender's shard.
     #[serde(default)]
     pub shard: ShardId,
-    /// In the hello of a first shard: the UDP ports of the sender's other shards. Only the driver knows them. Since peer protocol 7.
+    /// In the hello of a first shard: the UDP ports of the sender's other shards. Only the driver knows them.
     #[serde(default)]
     pub shard_ports: Vec<u16>,
 }
 
-/// Leaves out the last three fields unless they are needed: older nodes refuse them.
+/// Leaves out the last three fields unless they are needed: see [`PeerHello::readable_by`].
 impl Serialize for PeerHello {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let has_shard = !self.shard.is_whole();
@@ -189,12 +175,12 @@ impl NamedMember {
 }
 
 impl PeerHello {
-    /// This hello as a peer can read it that speaks `version` at least. A node that dials knows only that the peer must
-    /// speak its own oldest version. The answer is complete if both speak version 7, so the dialling node can always judge.
-    pub fn for_version(self, version: u16) -> Self {
-        match version >= EXTENSION_SINCE {
-            true => self,
-            false => Self { lineage: None, shard: ShardId::WHOLE, ..self },
+    /// This hello as the answer to a peer. A peer that is too old would refuse the last fields, and could not show why it is refused.
+    #[must_use]
+    pub fn readable_by(self, theirs: &Self) -> Self {
+        match theirs.version_max < PEER_VERSION_MIN {
+            true => Self { lineage: None, shard: ShardId::WHOLE, ..self },
+            false => self,
         }
     }
 
@@ -286,8 +272,12 @@ fn judge_member(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Resul
         return Err(format!("two nodes call themselves {}: give each its own id", own.node));
     }
     if theirs.version_min > own.version_max || theirs.version_max < own.version_min {
+        let remedy = match own.common_version(theirs) < PEER_VERSION_MIN {
+            true => "stop all nodes and upgrade them together, or upgrade all nodes to 0.4.0 first",
+            false => "upgrade the older program",
+        };
         return Err(format!(
-            "{} speaks peer protocol {} to {}, {} speaks {} to {}: upgrade the older program",
+            "{} speaks peer protocol {} to {}, {} speaks {} to {}: {remedy}",
             theirs.node,
             theirs.version_min,
             theirs.version_max,
@@ -305,17 +295,10 @@ fn judge_member(own: &PeerHello, theirs: &PeerHello, certified: NodeId) -> Resul
             theirs.node, theirs.address, own.node, own.address, own.cluster
         ));
     }
-    // Once both nodes follow a record, the record defines the members, and the configured lists may differ. If members
-    // have changed, this holds even while one node has no record: members that joined later have no such list. Otherwise
-    // an initial member that has lost its disk could not come back to them. The hello of a node with a `register` table
-    // looks the same, so its list is not compared either.
-    let has_changed_members =
-        |hello: &PeerHello| hello.epoch > Epoch(0) && hello.version_min >= LAYOUT_SINCE;
-    if theirs.epoch == Epoch(0) || own.epoch == Epoch(0) {
-        if theirs.genesis_hash != own.genesis_hash
-            && !has_changed_members(theirs)
-            && !has_changed_members(own)
-        {
+    // Once a node follows a record, the record defines the members, and the configured lists may differ. Members that joined later have
+    // no such list, and an initial member that has lost its disk must be able to come back to them.
+    if theirs.epoch == Epoch(0) && own.epoch == Epoch(0) {
+        if theirs.genesis_hash != own.genesis_hash {
             return Err(format!(
                 "the lists of initial members of {} and {} differ: make [cluster] the same in \
                  the configuration of all initial members",
@@ -386,11 +369,8 @@ mod tests {
         let speaks = |min, max| PeerHello { version_min: min, version_max: max, ..hello(2) };
         let own = PeerHello { node: NodeId(1), ..speaks(PEER_VERSION_MIN, PEER_VERSION) };
         for (theirs, version) in [
-            (speaks(5, 5), 5),
-            (speaks(5, 6), 6),
-            (speaks(5, 7), 7),
-            (speaks(5, 8), 8),
-            (speaks(6, PEER_VERSION + 1), PEER_VERSION),
+            (speaks(5, PEER_VERSION_MIN), PEER_VERSION_MIN),
+            (speaks(PEER_VERSION_MIN, PEER_VERSION + 1), PEER_VERSION),
         ] {
             assert_eq!(judge(&own, &theirs, NodeId(2)), Ok(()));
             assert_eq!(judge(&theirs, &own, NodeId(1)), Ok(()));
@@ -399,7 +379,8 @@ mod tests {
                 (version, version)
             );
         }
-        assert!(judge(&own, &speaks(4, 4), NodeId(2)).is_err());
+        let too_old = judge(&own, &speaks(5, 7), NodeId(2)).expect_err("no common protocol");
+        assert!(too_old.ends_with("upgrade all nodes to 0.4.0 first"), "{too_old}");
         assert!(judge(&own, &speaks(PEER_VERSION + 1, PEER_VERSION + 1), NodeId(2)).is_err());
     }
 
@@ -421,7 +402,7 @@ mod tests {
         assert_eq!(judge(&of(1, 3, 7), &of(2, 9, 7), NodeId(2)), Ok(()));
         let error = judge(&of(1, 3, 7), &of(2, 9, 8), NodeId(2)).expect_err("another cluster");
         assert!(error.contains("its own secret"), "{error}");
-        assert_eq!(of(2, 9, 8).for_version(6).lineage, None, "older nodes refuse further fields");
+        assert_eq!(of(2, 9, 8).readable_by(&hello(1)).lineage, None, "old nodes refuse the field");
     }
 
     #[test]
@@ -440,20 +421,10 @@ mod tests {
     }
 
     #[test]
-    fn initial_members_need_not_agree_with_a_node_whose_members_have_changed() {
-        let changed = |node| PeerHello {
-            version_min: LAYOUT_SINCE,
-            version_max: LAYOUT_SINCE,
-            epoch: Epoch(9),
-            genesis_hash: 6,
-            ..hello(node)
-        };
-        let empty = |node| PeerHello { version_min: 5, version_max: LAYOUT_SINCE, ..hello(node) };
-        assert_eq!(judge(&changed(1), &empty(2), NodeId(2)), Ok(()));
-        assert_eq!(judge(&empty(1), &changed(2), NodeId(2)), Ok(()));
-        let unchanged = |node| PeerHello { version_min: 5, ..changed(node) };
-        assert!(judge(&unchanged(1), &empty(2), NodeId(2)).is_err());
-        assert!(judge(&empty(1), &unchanged(2), NodeId(2)).is_err());
+    fn initial_members_need_not_agree_with_a_node_that_has_a_record() {
+        let member = |node| PeerHello { epoch: Epoch(9), genesis_hash: 6, ..hello(node) };
+        assert_eq!(judge(&member(1), &hello(2), NodeId(2)), Ok(()));
+        assert_eq!(judge(&hello(1), &member(2), NodeId(2)), Ok(()));
     }
 
     #[test]

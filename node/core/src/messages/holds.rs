@@ -1,4 +1,4 @@
-//! What nodes tell each other about holds. Both messages are repeated, and have no answer. Since peer protocol 7.
+//! What nodes tell each other about holds. Both messages are repeated, and have no answer.
 
 use std::collections::BTreeSet;
 

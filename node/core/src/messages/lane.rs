@@ -50,13 +50,13 @@ pub struct LaneState {
     pub feed: Option<FeedId>,
     /// The latest batch. With each event: whether it has a number.
     pub events: Vec<(LaneEvent, bool)>,
-    /// The cuts, in the order of their batches. Since peer protocol 8.
+    /// The cuts, in the order of their batches.
     #[serde(default)]
     pub cuts: Vec<Cut>,
-    /// The keys that may still have events of earlier batches, each with the last of these. Since peer protocol 8.
+    /// The keys that may still have events of earlier batches, each with the last of these.
     #[serde(default)]
     pub parked: Vec<(Key, WireEventId)>,
-    /// Set once the table's history has had a value of this lane. Since peer protocol 8.
+    /// Set once the table's history has had a value of this lane.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryHead>,
 }

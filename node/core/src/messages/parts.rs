@@ -22,7 +22,7 @@ pub type WireSet = (Bytes, Vec<WireValue>);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Option<bool>", into = "Option<bool>")]
 pub enum Detail {
-    /// The set, which the replica may [abridge](quoit_storage::codec::abridge). Since peer protocol 8.
+    /// The set, which the replica may [abridge](quoit_storage::codec::abridge).
     Abridged,
     /// The set.
     Set,
@@ -92,8 +92,7 @@ pub enum Refusal {
     /// The replica does not know yet whether its disk has lost data.
     Recovering,
     /// The replica is the learner of a joint configuration, and does not have all data yet. Only for reads. Such an
-    /// answer counts in the new list of replicas, because it shows that the replica follows the configuration. Since
-    /// peer protocol 6.
+    /// answer counts in the new list of replicas, because it shows that the replica follows the configuration.
     Learning,
 }
 

@@ -91,12 +91,10 @@ pub struct PeerRead {
     /// What to send. If the out-of-line values do not fit into one message, the replica sends the first
     /// ones.
     pub detail: Detail,
-    /// Whether the coordinator can decode answers with a floor. The request must say this, because the replica may
-    /// not have connected to the coordinator yet, and then does not know its version. Since peer protocol 6.
+    /// Always `true`. Without it, a replica of the previous release would not send its floor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_floor: bool,
-    /// If set, the replica sends the out-of-line values after this dot (time and actor). Since peer protocol 6, and
-    /// only together with `takes_floor`.
+    /// If set, the replica sends the out-of-line values after this dot (time and actor).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<(HybridTime, u64)>,
     /// The only bytes of the value that the client needs. Not sent: clients ask for parts at a replica, which reads its own store.
@@ -112,7 +110,7 @@ pub struct PeerMerge {
     /// The key.
     pub key: Key,
     /// The encoded sibling set. Empty if the message has only values: they belong to a set that does not fit into the
-    /// same message, and that follows. (Since peer protocol 6.)
+    /// same message, and that follows.
     pub set: Bytes,
     /// Whether the set contains all that enough other replicas hold, so that it may replace an incomplete key.
     pub rebuild: bool,
@@ -122,13 +120,13 @@ pub struct PeerMerge {
     #[serde(default)]
     pub stands_in_for: Option<NodeId>,
     /// The greatest floor of the replicas whose answers were merged into the set. Up to this time the set lacks only
-    /// versions that were replaced or garbage-collected. Since peer protocol 6.
+    /// versions that were replaced or garbage-collected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<HybridTime>,
 }
 
 /// Asks a replica to accept no lower ballot for a key of a `register` table, and to return its state. Answered by
-/// [`ReadAnswer`] with a floor. Since peer protocol 6.
+/// [`ReadAnswer`] with a floor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerPromise {
     /// Common fields.
@@ -142,12 +140,12 @@ pub struct PeerPromise {
     pub ballot: (HybridTime, u64),
     /// What to send.
     pub detail: Detail,
-    /// The calls of the round. With any, the promise is [`Recalled`]. Since peer protocol 8.
+    /// The calls of the round. With any, the promise is [`Recalled`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub calls: Vec<AskedCall>,
 }
 
-/// Asks a replica to accept a state of a key in a `register` table. Answered by [`MergeAnswer`]. Since peer protocol 6.
+/// Asks a replica to accept a state of a key in a `register` table. Answered by [`MergeAnswer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerAccept {
     /// Common fields.
@@ -166,7 +164,7 @@ pub struct PeerAccept {
 }
 
 /// Asks a replica in another datacenter to carry out a request, and to hand it on to other replicas there. All of them
-/// answer the sender with [`MergeAnswer`]. Only if datacenters count separately. Since peer protocol 6.
+/// answer the sender with [`MergeAnswer`]. Only if datacenters count separately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
     /// The request.
@@ -175,7 +173,7 @@ pub struct Relay {
     pub others: Vec<(NodeId, u64)>,
 }
 
-/// A request that a replica hands on. The receiver answers the coordinator, and not the sender. Since peer protocol 6.
+/// A request that a replica hands on. The receiver answers the coordinator, and not the sender.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relayed {
     /// The coordinator of the request.
@@ -208,16 +206,15 @@ pub struct PeerPage {
     pub rows_max: u32,
     /// What to send of each key.
     pub detail: Detail,
-    /// Whether the coordinator can decode answers with a floor. Since peer protocol 6.
+    /// Always `true`. Without it, a replica of the previous release would not send its floor.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub takes_floor: bool,
-    /// See [`quoit_protocol::ScanFolders`]. Since peer protocol 8, and only together with `takes_floor`.
+    /// See [`quoit_protocol::ScanFolders`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folders: Option<(usize, Bytes)>,
 }
 
 /// Reads a page of the same range as a [`PeerPage`], but descending: the page begins with the last key before `to`.
-/// Since peer protocol 7.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PeerPageDescending(pub PeerPage);
@@ -229,7 +226,7 @@ pub struct ReadAnswer {
     pub time: HybridTime,
     /// The encoded set, which is empty if the key was never written; or the reason for a refusal.
     pub found: Result<WireSet, Refusal>,
-    /// Floor of the virtual node when the key was read. Since peer protocol 6.
+    /// Floor of the virtual node when the key was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<HybridTime>,
 }
@@ -250,7 +247,7 @@ pub struct PageAnswer {
     pub time: HybridTime,
     /// The rows in the order of the request, and whether more may follow; or the reason for a refusal.
     pub page: Result<(Vec<WireRow>, bool), Refusal>,
-    /// Floor of the virtual node when the page was read. Since peer protocol 6.
+    /// Floor of the virtual node when the page was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<HybridTime>,
 }
@@ -271,7 +268,7 @@ pub struct Forwarded {
 }
 
 /// A client's change of a key in a `register` table, forwarded to a node that can coordinate it. Answered by
-/// [`ChangeForwarded`], or by [`Forwarded`] if it has failed. Since peer protocol 6.
+/// [`ChangeForwarded`], or by [`Forwarded`] if it has failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardChange {
     /// The change. Its deadline is the time that is left.
@@ -286,7 +283,6 @@ pub struct ChangeForwarded {
 }
 
 /// Like [`ForwardChange`], for an edit of an item. Answered by [`EditForwarded`], or by [`Forwarded`] if it has failed.
-/// Since peer protocol 7.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardEdit {
     /// The edit. Its deadline is the time that is left.
@@ -320,7 +316,7 @@ pub struct Ping {
 pub struct Stopped {}
 
 /// The learner of joint configurations has all data, and takes over the coordination of writes from the source. From
-/// then on, the source forwards all writes. Since peer protocol 6.
+/// then on, the source forwards all writes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakeOver {
     /// The learner's hybrid time.

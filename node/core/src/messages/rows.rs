@@ -1,4 +1,4 @@
-//! The messages with which a coordinator reads a replica's rows of a local index. Since peer protocol 7.
+//! The messages with which a coordinator reads a replica's rows of a local index.
 
 use bytes::Bytes;
 use quoit_ring::{HybridTime, TableId};

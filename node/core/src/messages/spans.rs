@@ -1,4 +1,4 @@
-//! The question in which virtual nodes a replica has no keys of a table. Since peer protocol 7.
+//! The question in which virtual nodes a replica has no keys of a table.
 
 use std::ops::Range;
 
@@ -6,9 +6,6 @@ use quoit_ring::{Epoch, HybridTime};
 use serde::{Deserialize, Serialize};
 
 use super::peer::{PeerHead, Refusal};
-
-/// The first version of the peer protocol that has [`PeerEmptyVnodes`].
-pub(crate) const EMPTY_VNODES_SINCE: u16 = 7;
 
 /// Asks a replica about a run of virtual nodes. Answered by [`EmptyVnodesAnswer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

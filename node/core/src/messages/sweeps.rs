@@ -1,4 +1,4 @@
-//! The messages with which a sweep asks the members. Since peer protocol 7.
+//! The messages with which a sweep asks the members.
 
 use bytes::Bytes;
 use quoit_protocol::Key;
@@ -31,7 +31,7 @@ pub struct KeyRange {
     pub vnodes: Vec<(VnodeIndex, ConfigurationNumber)>,
     /// Stored bytes of the first key (included).
     pub from: Bytes,
-    /// The virtual nodes of which this replica sends the [entries](ListedKey::entries), ascending. Since protocol 8.
+    /// The virtual nodes of which this replica sends the [entries](ListedKey::entries), ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries_of: Vec<VnodeIndex>,
 }

@@ -1,4 +1,4 @@
-//! The messages with which nodes do the background work for feeds, indexes and transactions. Since peer protocol 7.
+//! The messages with which nodes do the background work for feeds, indexes and transactions.
 
 use bytes::Bytes;
 use quoit_protocol::feed::FeedEvent;
@@ -60,7 +60,7 @@ pub enum KeyTask {
     /// A step of a transaction.
     Transaction(TransactionTask),
     /// Return the value that the key had at this time, if the key or its outbox still has it. The task is not done if that value was
-    /// too large for its event. Since peer protocol 8.
+    /// too large for its event.
     ReadAt(WallTime),
 }
 
@@ -74,7 +74,7 @@ pub enum PutCondition {
     /// A **dated write**: the ballot of the latest state, or the floor of an absent key, is earlier than this date. The new ballot
     /// is later. So a delayed write never replaces one with a later date.
     Before(HybridTime),
-    /// A dated write whose date may also be the new ballot, because the key gets no other value under it. Since peer protocol 8.
+    /// A dated write whose date may also be the new ballot, because the key gets no other value under it.
     OnlyAt(HybridTime),
 }
 
@@ -125,7 +125,7 @@ pub struct LaneEvent {
     /// Only in `latest` and `siblings` tables: what the replicas need to clear their flags.
     #[serde(default)]
     pub published: Option<Published>,
-    /// Only in tables with a history: when the key has held the old value. Since peer protocol 8.
+    /// Only in tables with a history: when the key has held the old value.
     #[serde(default)]
     pub lifetime: Option<Lifetime>,
 }

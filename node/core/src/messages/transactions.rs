@@ -1,4 +1,4 @@
-//! The tasks with which nodes carry out transactions. Since peer protocol 7.
+//! The tasks with which nodes carry out transactions.
 
 use bytes::Bytes;
 use quoit_protocol::transaction::{StepResult, Work};
@@ -21,7 +21,7 @@ pub enum TransactionTask {
         try_id: WireDot,
         /// The dot that the decision lists for this key, if the try is committed. Only an intent with this dot takes effect.
         committed: Option<WireDot>,
-        /// [`Decision::cut`](crate::messages::decision::Decision::cut) of the committed try. Since peer protocol 8.
+        /// [`Decision::cut`](crate::messages::decision::Decision::cut) of the committed try.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cut: Option<WallTime>,
     },
@@ -64,13 +64,10 @@ pub struct WireTry {
     pub coordinator: NodeId,
 }
 
-/// The oldest peer protocol that has [`Finding::Expiry`].
-pub(crate) const EXPIRY_SINCE: u16 = 9;
-
 /// What the answer to a task says beside a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
-    /// The result of a prepare, and the dot of its intent if the step is possible. Last, since peer protocol 8: if the
+    /// The result of a prepare, and the dot of its intent if the step is possible. Last: if the
     /// key's table has a history, the least cut time that the transaction may have.
     Step(
         StepResult,
@@ -82,7 +79,7 @@ pub enum Finding {
         /// Whether the round has made earlier attempts, one of which may have committed.
         is_retried: bool,
     },
-    /// For a read of the past: when the value expires. Since [`EXPIRY_SINCE`].
+    /// For a read of the past: when the value expires. The previous release cannot decode this.
     Expiry(HybridTime),
 }
 

@@ -2,8 +2,8 @@
 //! from [`Effect::FollowRecord`] on, and that effect precedes every answer which names the record's version.
 
 use quoit_protocol::access::{AccessAction, AccessAnswer, AskAccess};
-use quoit_ring::access::{Access, TENANTS_SINCE};
-use quoit_ring::{ClusterRecord, PREFIX_QUOTAS_SINCE};
+use quoit_ring::ClusterRecord;
+use quoit_ring::access::Access;
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
@@ -22,10 +22,6 @@ impl NodeCore {
             Some(_) => continuity.has_heard_enough(&Vec::from_iter(members())),
         };
         has_compared && !members().any(is_ahead)
-    }
-
-    pub(super) fn has_extension(&self) -> bool {
-        self.record().is_some_and(|record| record.extension.is_some())
     }
 
     fn access(&self) -> &Access {
@@ -47,18 +43,9 @@ impl NodeCore {
             }
             AccessAction::Change(change) => change,
         };
-        let refusal = if change.has_quotas() {
-            self.feature_refusal(PREFIX_QUOTAS_SINCE, "quotas for prefixes", "quota for a prefix")
-        } else if change.is_for_tenants() {
-            self.feature_refusal(
-                TENANTS_SINCE,
-                "roles for prefixes, the role monitor, or tokens that expire",
-                "such rule",
-            )
-        } else {
-            self.extension_refusal("access rules", "access rule")
-        };
-        if let Some(failure) = refusal {
+        if change.has_quotas()
+            && let Some(failure) = self.upgrade_refusal("quotas for prefixes", "quota for a prefix")
+        {
             return self.refuse_client(from, failure, now, effects);
         }
         let change = OperatorChange::of_access(change, self.corrected_wall(now), self.access());

@@ -3,7 +3,7 @@
 
 use quoit_protocol::backup::{BackupAnswer, BackupProgress, BackupQuestion, ChangeBackups};
 use quoit_ring::ClusterRecord;
-use quoit_ring::backup::{BackupChange, LINEAGE_SINCE, Schedule};
+use quoit_ring::backup::{BackupChange, Schedule};
 
 use super::NodeCore;
 use crate::cluster::ClientRequestId;
@@ -32,16 +32,9 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        let refusal = match *ask.change {
-            BackupChange::Schedule(_) => {
-                self.extension_refusal("a schedule of backups", "schedule")
-            }
-            BackupChange::Lineage(_) => {
-                self.feature_refusal(LINEAGE_SINCE, "claims of backups", "claim")
-            }
-            BackupChange::Request | BackupChange::Stop => None,
-        };
-        if let Some(failure) = refusal {
+        if matches!(*ask.change, BackupChange::Lineage(_))
+            && let Some(failure) = self.upgrade_refusal("claims of backups", "claim")
+        {
             return self.refuse_client(from, failure, now, effects);
         }
         let change = OperatorChange::of_backups(ask.change, self.corrected_wall(now));

@@ -10,8 +10,7 @@ impl NodeCore {
     /// Continues the operations under a new record whose keys may have other owners now.
     pub(super) fn on_configurations(&mut self, now: Now, effects: &mut Effects) {
         self.renew_rounds(now, effects);
-        let record = self.cluster.consensus.current().filter(|record| record.layout.is_some());
-        let Some(record) = record else { return };
+        let Some(record) = self.cluster.consensus.current() else { return };
         self.shard.membership.coordination.on_record(record);
         if record.has_registers() {
             self.shard.register_keys.two_step.on_record(record, now.instant);

@@ -180,21 +180,17 @@ impl NodeCore {
         self.cluster.continuity.on_named(self.cluster.consensus.named_incarnation());
         self.follow_owners();
         self.follow_labels(now);
-        if self.record().is_some_and(|record| record.layout.is_some()) {
-            // Data that this node keeps for a former owner goes to the present owners.
-            self.shard.handoff.wake_at(now.instant);
-        }
+        // Data that this node keeps for a former owner goes to the present owners.
+        self.shard.handoff.wake_at(now.instant);
         self.shard.recovery.judge_all();
         self.wake_membership(now);
         self.wake_sweeps(now);
         self.advance_continuity(now, effects);
     }
 
-    /// Reports the owners of the virtual nodes to the refill and to the check for a loss, which need them only while the
-    /// record has a layout. Call this whenever another record is in force.
+    /// Reports the owners of the virtual nodes to the refill and to the check for a loss. Call this whenever another record is in force.
     pub(super) fn follow_owners(&mut self) {
-        let record = self.cluster.consensus.current().filter(|record| record.layout.is_some());
-        if let Some(record) = record {
+        if let Some(record) = self.cluster.consensus.current() {
             self.shard.recovery.on_owners(record, self.cluster.config.node);
             if self.cluster.continuity.is_named_by(record, self.shard()) {
                 self.shard.recovery.on_tables_known(record);

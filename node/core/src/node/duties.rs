@@ -140,7 +140,9 @@ impl NodeCore {
             Duty::Intents => self.shard.register_keys.intents.on_deadline(turn),
             Duty::Transactions => self.shard.transactions.on_deadline(dots, turn),
             Duty::Record => {
-                self.plan_first_record(now);
+                let config = &self.cluster.config;
+                let is_upgraded = config.begins_upgraded && !self.cluster.has_previous_release();
+                self.cluster.consensus.first = (config.first_shards, is_upgraded);
                 self.cluster.consensus.on_deadline(now.instant, effects);
                 self.on_record_events(now, effects);
             }

@@ -14,7 +14,7 @@ const LOOK_MS: u64 = 250;
 impl NodeCore {
     /// Has the jobs compared with the record. Call this whenever another record is in force.
     pub(super) fn wake_holds(&mut self, now: Now) {
-        if self.has_extension() || self.shard.holds.parts.is_busy() {
+        if self.record().is_some() || self.shard.holds.parts.is_busy() {
             self.shard.holds.look_at = Some(now.instant);
         }
     }

@@ -10,7 +10,6 @@ use crate::admission::{self, KeyMessage};
 use crate::event::{Effect, Effects};
 use crate::feed::states;
 use crate::member::letters::Content;
-use crate::messages::handshake::EXTENSION_SINCE;
 use crate::messages::lane::LaneId;
 use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::PeerMessage;
@@ -250,7 +249,7 @@ impl NodeCore {
             return None;
         }
         let origin = Origin::Own { shard: self.shard(), job: Job::Publisher, request: 0 };
-        self.coordinator_of(routing, &key, origin, EXTENSION_SINCE, now).ok()
+        self.coordinator_of(routing, &key, origin, now).ok()
     }
 
     fn routing_of(&self, table: TableId, key: &Key) -> Result<(Routing, StoredKey), Failure> {

@@ -6,9 +6,8 @@ use quoit_protocol::members::{
     AcceptedRecord, ChangeMembers, CopyingStatus, Members, MembersChange,
 };
 use quoit_protocol::{Failure, FailureCode};
-use quoit_ring::growth::GROWTH_SINCE;
 use quoit_ring::layout::{Change, Staged};
-use quoit_ring::{ConfigurationNumber, NodeId, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, VnodeIndex};
 
 use super::{NodeCore, turn};
 use crate::cluster::ClientRequestId;
@@ -16,7 +15,6 @@ use crate::cluster::record::{OperatorChange, RecordEvent};
 use crate::event::{Effect, Effects};
 use crate::member::gathering::Question;
 use crate::membership::Membership;
-use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::operation::not_done;
 use crate::messages::peer::{NotMember, PeerMessage, Refusal, TakeOver, TookOver};
 use crate::repair::anti_entropy::Wanted;
@@ -87,7 +85,7 @@ impl NodeCore {
 
     /// Looks at the moves again, because something has happened that may concern them.
     pub(super) fn wake_membership(&mut self, now: Now) {
-        if self.record().is_some_and(|record| record.layout.is_some()) {
+        if self.record().is_some() {
             self.shard.membership.wake_at(now.instant);
         }
     }
@@ -97,9 +95,8 @@ impl NodeCore {
     pub(super) fn await_living_owners(&mut self) {
         let consensus = &self.cluster.consensus;
         let Some(record) = consensus.followed_after_era().or(consensus.current()) else { return };
-        let Some(layout) = &record.layout else { return };
         let mut living = owners(record);
-        living.retain(|owner| !layout.is_dead(*owner));
+        living.retain(|owner| !record.is_dead(*owner));
         let own = record.datacenter(self.cluster.config.node);
         let is_near = |owner: &NodeId| record.is_separate() && record.datacenter(*owner) == own;
         let near = living.iter().copied().filter(is_near).collect();
@@ -117,7 +114,7 @@ impl NodeCore {
         Members {
             node: self.cluster.config.node,
             votes_as: self.cluster.continuity.votes_as(),
-            record: consensus.current().cloned(),
+            record: consensus.decided().map(|it| ClusterRecord::clone(it)),
             accepted,
             copying,
         }
@@ -135,10 +132,7 @@ impl NodeCore {
             MembersChange::StageReplicas(table, replicas)
                 if self.record().is_some_and(|it| it.confirms_replicas(*table, replicas)) =>
             {
-                self.feature_refusal(GROWTH_SINCE, "the choice of an N", "choice of an N")
-            }
-            MembersChange::StageReplicas(..) => {
-                self.extension_refusal("changes of N", "change of N")
+                self.upgrade_refusal("the choice of an N", "choice of an N")
             }
             MembersChange::Shards(_) => self.split_refusal(),
             change => self.members_refusal(change).map(|it| not_done(FailureCode::Invalid, it)),
@@ -167,36 +161,21 @@ impl NodeCore {
         self.propose_for_operator(from, change, message.deadline_ms, now, effects);
     }
 
-    /// Refuses a split while a member cannot be reached, or runs a release without shards.
+    /// Refuses a split while a member cannot be reached.
     fn split_refusal(&self) -> Option<Failure> {
         let (record, own) = (self.record()?, self.cluster.own());
         let is_away = |node: &NodeId| {
             *node != own && !record.is_dead(*node) && !self.cluster.liveness.is_connected(*node)
         };
-        let Some(node) = self.cluster.consensus.members().find(is_away) else {
-            return self.extension_refusal("shards", "split");
-        };
+        let node = self.cluster.consensus.members().find(is_away)?;
         let reason = format!(
             "{node} cannot be reached, and a split needs all members: start {node}, or remove it"
         );
         Some(not_done(FailureCode::Unavailable, reason))
     }
 
-    /// A connected member that knows neither changes of members nor `register` tables.
-    pub(super) fn outdated_member(&self) -> Option<NodeId> {
-        let liveness = &self.cluster.liveness;
-        let is_old =
-            |node: &NodeId| liveness.is_connected(*node) && !liveness.speaks(*node, LAYOUT_SINCE);
-        self.cluster.consensus.members().find(is_old)
-    }
-
     /// Why a change of the members must not even be proposed now, as text for the operator.
     fn members_refusal(&self, change: &MembersChange) -> Option<String> {
-        if let Some(node) = self.outdated_member() {
-            return Some(format!(
-                "{node} runs an older version, which cannot read a record with changed members: upgrade it first"
-            ));
-        }
         // A member may have come back since its removal was staged.
         let staged = match change {
             MembersChange::Stage(staged) => staged,
@@ -293,7 +272,8 @@ impl NodeCore {
             PeerMessage::Ping(ping) => {
                 let consensus = &self.cluster.consensus;
                 let epoch = consensus.epoch();
-                let record = consensus.current().filter(|_| epoch > ping.epoch).cloned();
+                let record = consensus.decided().filter(|_| epoch > ping.epoch);
+                let record = record.map(|it| ClusterRecord::clone(it));
                 let message = Box::new(NotMember { epoch, record }).into();
                 effects.push(Effect::ToPeer { to: from, request: 0, message });
             }

@@ -145,14 +145,13 @@ impl NodeCore {
             Ok(storage) => {
                 turn.outbox.before_merge(message);
                 let until = now.instant.plus_ms(u64::from(message.head().deadline_ms));
-                let (takes_floor, fence) = (message.takes_floor(), message.fence());
-                let takes_abridged = message.takes_abridged();
-                let tag = Tag::Peer { from, request, takes_floor, takes_abridged, fence };
+                let (takes_abridged, fence) = (message.takes_abridged(), message.fence());
+                let tag = Tag::Peer { from, request, takes_abridged, fence };
                 turn.ask_storage_with_hints(tag, storage, until, &mut self.shard.hints);
             }
             Err(refusal) => {
                 let answer = message.refused(refusal);
-                turn.answer_peer((from, request), answer, false);
+                turn.answer_peer((from, request), answer);
             }
         }
     }
@@ -258,17 +257,8 @@ impl NodeCore {
             // One of the two nodes follows an older cluster record. The ping names this node's epoch, so that the node
             // that is behind asks for the newer record.
             self.send_ping(from, now, effects);
-            // Without changes of members, only a peer that has no record yet refuses a configuration number. The steps
-            // of a round are refused under any other record.
-            let is_newer = self.cluster.liveness.epoch(from) > self.cluster.consensus.epoch()
-                && !self.may_be_of_round(request);
-            self.cluster.has_missed_changes |=
-                is_newer && answer.refusal() == Some(&Refusal::WrongConfiguration);
-            // While members change, operations are tried again as soon as both nodes follow the same record. Rounds
-            // always are.
-            if self.cluster.may_owners_change() || self.cluster.consensus.has_registers() {
-                self.cluster.consensus.ask(from, now.instant, effects);
-            }
+            // Operations are tried again as soon as both nodes follow the same record.
+            self.cluster.consensus.ask(from, now.instant, effects);
         }
         self.observer.traces.on_answered(from, request, now.instant);
         let (id, slot) = OperationId::of_request(request);

@@ -5,9 +5,7 @@ use quoit_storage::store::Expired;
 
 use super::NodeCore;
 use crate::event::ConnectionId;
-use crate::messages::handshake::{
-    EXTENSION_SINCE, LAYOUT_SINCE, Lineage, PEER_VERSION, PEER_VERSION_MIN, PeerHello,
-};
+use crate::messages::handshake::{Lineage, PEER_VERSION, PEER_VERSION_MIN, PeerHello};
 use crate::observer::counters::Counters;
 use crate::repair::settle::owners;
 use crate::time::Now;
@@ -18,8 +16,6 @@ const READY_ALONE_AFTER_MS: u64 = 30_000;
 /// How long after its start a node waits for connections to other datacenters. After that, a majority of its own is
 /// enough: it serves local levels.
 const READY_NEAR_AFTER_MS: u64 = 10_000;
-/// The first version of the peer protocol whose nodes know the traces of expired values.
-const TRACES_SINCE: u16 = 8;
 /// How long a value keeps its bytes after it has expired on all clocks, in milliseconds. Reads under way may still fetch them.
 const SHEDDING_BEHIND_MS: u64 = 5_000;
 
@@ -55,8 +51,7 @@ impl NodeCore {
         let liveness = &self.cluster.liveness;
         let mut behind_ms = 0;
         for node in record.members.iter().map(|it| it.id).filter(|it| *it != self.cluster.own()) {
-            let agreed_at =
-                liveness.agreed_at(node).filter(|_| liveness.speaks(node, TRACES_SINCE))?;
+            let agreed_at = liveness.agreed_at(node).filter(|_| liveness.is_connected(node))?;
             let slower_ms = liveness.offset_ms(node, now).min(0).unsigned_abs();
             behind_ms = slower_ms.saturating_add(now.instant.ms_since(agreed_at)).max(behind_ms);
         }
@@ -84,16 +79,8 @@ impl NodeCore {
     /// This node's part of the handshake with a peer. `address` is where the node listens.
     pub fn hello(&self, address: std::net::SocketAddr) -> PeerHello {
         let consensus = &self.cluster.consensus;
-        // Older peers could not read a record with a layout, and do not know the steps of rounds in `register` tables.
-        let has_layout = consensus.current().is_some_and(|record| record.layout.is_some());
         PeerHello {
-            version_min: match has_layout || consensus.has_registers() {
-                _ if self.has_extension() || !self.shard().is_whole() => {
-                    EXTENSION_SINCE.max(self.record().map_or(0, ClusterRecord::version))
-                }
-                true => LAYOUT_SINCE,
-                false => PEER_VERSION_MIN,
-            },
+            version_min: self.record().map_or(PEER_VERSION_MIN, ClusterRecord::version),
             version_max: PEER_VERSION,
             cluster: consensus.genesis().cluster,
             node: self.cluster.config.node,
@@ -229,9 +216,5 @@ impl NodeCore {
 
 /// The members that requests need. Members that are about to join have no virtual nodes, and those that were declared dead never come back.
 fn needed_members(record: &ClusterRecord) -> Vec<NodeId> {
-    let needed = match record.layout {
-        Some(_) => owners(record),
-        None => record.members.iter().map(|member| member.id).collect(),
-    };
-    needed.into_iter().filter(|id| !record.is_dead(*id)).collect()
+    owners(record).into_iter().filter(|id| !record.is_dead(*id)).collect()
 }

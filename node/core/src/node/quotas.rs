@@ -16,7 +16,7 @@ use crate::messages::operation::not_done;
 use crate::time::Now;
 use crate::turn::throttles::Charge;
 
-/// The pause that a full table asks for, in milliseconds. Only older clients try again.
+/// The pause that a full table asks for, in milliseconds. The library does not try again by itself.
 const FULL_PAUSE_MS: u32 = 1_000;
 
 impl NodeCore {

@@ -19,7 +19,6 @@ use crate::coordinator::register::{
     PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
-use crate::messages::handshake::LAYOUT_SINCE;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
 use crate::shard::intent_waits::try_has_ended;
@@ -63,20 +62,12 @@ impl NodeCore {
         &mut self,
         id: OperationId,
         origin: Origin,
-        mut message: KeyMessage,
+        message: KeyMessage,
         routed: RoutedWrite,
         now: Now,
         effects: &mut Effects,
     ) {
-        if let KeyMessage::Edit(edit) = &mut message
-            && !self.cluster.has_fences()
-        {
-            edit.do_without_fences();
-        }
-        let find =
-            |version| self.coordinator_of(routed.routing, &routed.stored_key, origin, version, now);
-        let coordinator =
-            find(message.peer_version_wanted()).or_else(|_| find(message.peer_version_min()));
+        let coordinator = self.coordinator_of(routed.routing, &routed.stored_key, origin, now);
         let mut turn = turn!(self, now, effects);
         let to = match coordinator {
             Ok(node) => node,
@@ -117,13 +108,7 @@ impl NodeCore {
     ) {
         let RegisterRequest { origin, deadline, .. } = asked.request;
         let own = self.cluster.config.node;
-        let to = match self.coordinator_of(
-            asked.routing,
-            &asked.stored_key,
-            origin,
-            LAYOUT_SINCE,
-            now,
-        ) {
+        let to = match self.coordinator_of(asked.routing, &asked.stored_key, origin, now) {
             Ok(node) if node == own => return self.coordinate(asked, now, effects),
             Ok(node) => node,
             Err(failure) => {
@@ -217,13 +202,12 @@ impl NodeCore {
         }
     }
 
-    /// The node that coordinates a request for a key. Another node must speak this version of the peer protocol.
+    /// The node that coordinates a request for a key.
     pub(super) fn coordinator_of(
         &self,
         routing: Routing,
         key: &StoredKey,
         origin: Origin,
-        version: u16,
         now: Now,
     ) -> Result<NodeId, Failure> {
         let (own, liveness) = (self.cluster.config.node, &self.cluster.liveness);
@@ -254,16 +238,7 @@ impl NodeCore {
                 )),
             };
         }
-        nodes.retain(|node| {
-            *node == own || liveness.is_connected(*node) && liveness.speaks(*node, LAYOUT_SINCE)
-        });
-        let is_any_reachable = !nodes.is_empty();
-        nodes.retain(|node| self.cluster.understands(*node, version));
-        if is_any_reachable && nodes.is_empty() {
-            let reason = "the key's nodes run an older version, whose changes know no such expiry: upgrade \
-                          them first";
-            return Err(not_done(FailureCode::Protocol, reason));
-        }
+        nodes.retain(|node| *node == own || liveness.is_connected(*node));
         // A job stays with a coordinator that is merely slow. At another one, its rounds would compete with those of the clients,
         // and would end the key's reservation, which puts hybrid time seconds ahead.
         let silences = &self.shard.pending.silences;
@@ -318,16 +293,6 @@ impl NodeCore {
     pub(super) fn is_register(&self, table: TableId) -> bool {
         let table = self.cluster.table(table);
         table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
-    }
-
-    /// Whether a request to a replica belongs to a round, or to an operation that has ended and may have been one.
-    pub(super) fn may_be_of_round(&mut self, request: u64) -> bool {
-        let (id, _) = OperationId::of_request(request);
-        match self.shard.operations.get_mut(id) {
-            Some(Operation::Register(_)) => true,
-            Some(_) => false,
-            None => self.cluster.consensus.has_registers(),
-        }
     }
 
     /// Begins a round for a request, or lets the request wait until the round in progress for its key has ended.

@@ -124,7 +124,7 @@ impl NodeCore {
     pub(super) fn share_record(&mut self, now: Now, effects: &mut Effects) {
         effects.extend(self.wanted_split().map(Effect::Split));
         let (own, epoch) = (self.shard(), self.epoch());
-        let record = self.cluster.consensus.current_shared().filter(|_| !own.is_whole());
+        let record = self.cluster.consensus.decided().filter(|_| !own.is_whole());
         let Some(content) = record.cloned().map(Content::Record) else { return };
         match own.is_first() {
             true => self.tell_siblings(&content, now, effects),

@@ -21,7 +21,7 @@ impl NodeCore {
     }
 
     pub(super) fn on_disk_failed(&mut self, reason: String, now: Now, effects: &mut Effects) {
-        // Members of earlier releases would not understand the message, and a member with one shard has nothing to go on with.
+        // A member with one shard has nothing to go on with.
         assert!(!self.shard().is_whole(), "only one of several shards can stop");
         if self.stop_reason().is_some() {
             return;

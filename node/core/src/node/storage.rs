@@ -48,14 +48,14 @@ impl NodeCore {
         }
         match tag {
             Tag::Operation(request) => self.on_operation_storage(request, answer, now, effects),
-            Tag::Peer { from, request, takes_floor, takes_abridged, fence } => {
+            Tag::Peer { from, request, takes_abridged, fence } => {
                 if let Some(answer) = replica::answer(answer) {
                     let mut turn = turn!(self, now, effects);
                     let mut answer = replica::fenced(fence, answer, turn.cluster);
                     if takes_abridged {
                         replica::abridge(&mut answer, turn.cluster.config.abridged_bytes_min);
                     }
-                    turn.answer_peer((from, request), answer, takes_floor);
+                    turn.answer_peer((from, request), answer);
                 }
             }
             Tag::Exchange(number) => {

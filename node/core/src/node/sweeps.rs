@@ -12,10 +12,9 @@ use crate::messages::sweeps::SweepQuestion;
 use crate::time::Now;
 
 impl NodeCore {
-    /// Has the sweeps compared with the record. Call this whenever another record is in force. Only a record with an extension can
-    /// have tracked tables.
+    /// Has the sweeps compared with the record. Call this whenever another record is in force.
     pub(super) fn wake_sweeps(&mut self, now: Now) {
-        if self.has_extension() {
+        if self.record().is_some() {
             self.shard.sweeps.wake(now.instant);
         }
     }

@@ -2,10 +2,8 @@
 
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::{ChangeTables, Failure, FailureCode, RecordAnswer, TableChange};
-use quoit_ring::access::TENANTS_SINCE;
-use quoit_ring::growth::GROWTH_SINCE;
-use quoit_ring::tracking::{HISTORY_SINCE, IndexDefinition, TrackingChange};
-use quoit_ring::{ConflictPolicy, Epoch, RENAMING_SINCE, WallTime};
+use quoit_ring::tracking::TrackingChange;
+use quoit_ring::{Epoch, WallTime};
 
 use super::{NodeCore, turn};
 use crate::admission;
@@ -29,7 +27,7 @@ impl NodeCore {
         }
         // The table must not wait for an upgrade. The record then cannot say who has chosen N.
         if let Some(record) = self.record()
-            && self.feature_refusal(GROWTH_SINCE, "tables that grow", "table that grows").is_some()
+            && self.upgrade_refusal("tables that grow", "table that grows").is_some()
         {
             let present = record.table(change.change.table()).map(|table| table.replicas_max());
             change.change.fill_in_replicas(present.unwrap_or(record.default_replicas()));
@@ -39,8 +37,6 @@ impl NodeCore {
             Ok(time) => time,
             Err(failure) => return self.refuse_client(from, failure, now, effects),
         };
-        self.cluster.consensus.may_keep_quotas =
-            self.feature_refusal(TENANTS_SINCE, "quotas", "quota").is_none();
         self.cluster.consensus.on_change(
             from,
             (change.change, time),
@@ -105,40 +101,13 @@ impl NodeCore {
     /// Why a change of the tables must wait until all members are upgraded.
     fn version_refusal(&self, change: &TableChange) -> Option<Failure> {
         match change {
-            _ if change.tracking().iter().any(TrackingChange::concerns_history) => self
-                .feature_refusal(HISTORY_SINCE, "point-in-time recovery", "point-in-time recovery"),
-            _ if change.creates_composite_index() => self.feature_refusal(
-                IndexDefinition::COMPOSITE_SINCE,
-                "indexes with several fields in a key",
-                "index with several fields in a key",
-            ),
-            TableChange::Create { options, .. } if options.policy == ConflictPolicy::Register => {
-                let node = self.outdated_member()?;
-                let reason = format!(
-                    "{node} runs an older version, which has no register tables: upgrade it first"
-                );
-                Some(not_done(FailureCode::Invalid, reason))
-            }
-            TableChange::CreateWithSchema { .. } => {
-                self.extension_refusal("schemas of tables", "table with a schema")
-            }
-            TableChange::CreateTracked { .. } | TableChange::Track { .. } => {
-                self.extension_refusal("feeds and indexes", "feed or index")
-            }
-            TableChange::CreateOrdered { .. } => {
-                self.extension_refusal("ordered tables and buckets", "ordered table or bucket")
-            }
-            TableChange::CreateForVolumes { .. } => self.extension_refusal("volumes", "volume"),
-            TableChange::ChangeQuota { .. } => self.extension_refusal("quotas", "quota"),
-            TableChange::Rename { .. } | TableChange::Truncate { .. } => self.feature_refusal(
-                RENAMING_SINCE,
+            TableChange::Rename { .. } | TableChange::Truncate { .. } => self.upgrade_refusal(
                 "tables that were renamed or replaced",
                 "renamed or replaced table",
             ),
             TableChange::Drop { name } | TableChange::DropExactly { name, .. } => {
                 self.record()?.table(name).filter(|table| table.outlasts_drop())?;
-                let mut refusal = self.feature_refusal(
-                    RENAMING_SINCE,
+                let mut refusal = self.upgrade_refusal(
                     "dropped tables that can be restored",
                     "dropped table that can be restored",
                 )?;

@@ -11,7 +11,6 @@ use crate::cluster::record::OwnSteps;
 use crate::event::Effects;
 use crate::messages::operation::Origin;
 use crate::time::Now;
-use crate::transaction::CallParts;
 
 impl NodeCore {
     /// Begins a call of the client with this name. Any node may coordinate it.
@@ -25,7 +24,6 @@ impl NodeCore {
     ) {
         let unknown = transact.is_repeated && transact.writes();
         let problem = self.coordination_problem().filter(|_| !transact.is_read_only());
-        let version_refusal = self.extension_refusal("transactions", "transaction");
         let mut turn = turn!(self, now, effects);
         let mut written =
             transact.steps.iter().filter(|it| it.work.writes() && !transact.is_repeated);
@@ -38,7 +36,6 @@ impl NodeCore {
             .map_or_else(|| admission::admit_call(origin, transact, client, &mut turn), Err)
         {
             Ok(parts) => {
-                let parts = CallParts { version_refusal, ..parts };
                 self.shard.transactions.begin(parts, &mut self.shard.dots, &mut turn);
             }
             Err(failure) => turn.refuse(origin, Failure { unknown, ..failure }),

@@ -14,7 +14,6 @@ use crate::messages::peer::{Forward, PeerMessage};
 use crate::shard::known_writes::{self, KnownWrite};
 use crate::shard::operations::Operation;
 use crate::time::Now;
-use crate::turn::expiry;
 
 impl NodeCore {
     /// Begins a write of a client, or one that a peer has forwarded. A primary of the key coordinates the write; any
@@ -172,7 +171,7 @@ impl NodeCore {
             };
             order.extend(tally.nodes().filter(may_stand_in));
         }
-        if order.is_empty() {
+        let Some(&to) = order.first() else {
             let mut primaries = tally.primaries();
             let place = match primaries.all(|node| turn.cluster.may_coordinate(node, routed.level))
             {
@@ -181,16 +180,6 @@ impl NodeCore {
             };
             let message = format!("no primary of the key{place} can be reached");
             return turn.refuse(origin, not_done(FailureCode::Unavailable, message));
-        }
-        let Some(to) =
-            order.into_iter().find(|node| expiry::understands_expiry(*node, &write, turn.cluster))
-        else {
-            let failure = not_done(
-                FailureCode::Protocol,
-                "the key's nodes run an older version, which knows only times to live and no other \
-                 expiry: upgrade them first",
-            );
-            return turn.refuse(origin, failure);
         };
         write.head =
             admission::forwarded_head(routed.routing, routed.deadline, write.head.level, &turn);

@@ -83,8 +83,6 @@ pub(crate) const ROWS_MAX: usize = 4_096;
 pub(crate) const ROW_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of the changes in a message, in bytes.
 const CHANGES_BYTES_MAX: usize = 2 << 20;
-/// The oldest peer protocol whose nodes have journals, and leave large repairs to the replica that lacks the data.
-const JOURNAL_SINCE: u16 = 8;
 /// How long a peer is assumed to be busy with clients after it has said so, in milliseconds.
 pub(super) const PEER_BUSY_MS: u64 = 1_000;
 /// How long a request of an exchange may take before the exchange fails.

@@ -6,17 +6,12 @@ use bytes::Bytes;
 use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, Placement, VnodeIndex};
 use quoit_storage::journal::LeafChanges;
 use quoit_storage::store::KeySpan;
-use serde::ser::SerializeStruct;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::messages::parts::{Refusal, WireSet};
 
-/// Common fields of the requests of an exchange. Both replicas must follow the same version of the record, because
-/// the record decides which virtual nodes they share.
-///
-/// **With a [layout](quoit_ring::layout) in the record**, versions change every second while members join or leave.
-/// Then the requests name configuration numbers, and these must be the same instead. Such fields are left out without a
-/// layout, because older nodes do not know them.
+/// Common fields of the requests of an exchange. Versions of the record change every second while members join or leave. So the requests
+/// name configuration numbers, and only these must be the same at both replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairHead {
     /// The version of the record that the sender follows.
@@ -27,47 +22,27 @@ pub struct RepairHead {
     pub time: HybridTime,
     /// How long the sender waits for the answer, in milliseconds.
     pub deadline_ms: u32,
-    /// With a layout, in requests about a single virtual node: its configuration number.
+    /// In requests about a single virtual node: its configuration number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationNumber>,
 }
 
 /// Asks a replica to compare the roots of digest trees with its own, for virtual nodes that both replicas hold.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompareRoots {
     /// Common fields.
     pub head: RepairHead,
-    /// Position of the first of these virtual nodes in the ascending list of all shared ones.
+    /// Position of the first of these virtual nodes in the ascending list of all shared ones. Only the previous release reads it.
     pub first: u32,
     /// The sender's floor and root for each virtual node.
     pub roots: Vec<(HybridTime, u64)>,
-    /// With a layout: these virtual nodes, with their configuration numbers. Then `first` has no meaning, and roots
+    /// These virtual nodes, with their configuration numbers. Roots
     /// differ if the answering replica has another configuration number.
     #[serde(default)]
     pub vnodes: Vec<(VnodeIndex, ConfigurationNumber)>,
-    /// Those of these virtual nodes in which the sender wants to give up damaged blocks after the comparison. Since protocol 8.
-    #[serde(default)]
+    /// Those of these virtual nodes in which the sender wants to give up damaged blocks after the comparison.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub giving_up: Vec<VnodeIndex>,
-}
-
-/// Older nodes refuse further fields. Fields are known by their position, so only empty lists at the end can be left out.
-impl Serialize for CompareRoots {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let gives_up = !self.giving_up.is_empty();
-        let has_vnodes = gives_up || !self.vnodes.is_empty();
-        let count = 3 + usize::from(has_vnodes) + usize::from(gives_up);
-        let mut fields = serializer.serialize_struct("CompareRoots", count)?;
-        fields.serialize_field("head", &self.head)?;
-        fields.serialize_field("first", &self.first)?;
-        fields.serialize_field("roots", &self.roots)?;
-        if has_vnodes {
-            fields.serialize_field("vnodes", &self.vnodes)?;
-        }
-        if gives_up {
-            fields.serialize_field("giving_up", &self.giving_up)?;
-        }
-        fields.end()
-    }
 }
 
 /// The answer to [`CompareRoots`].
@@ -114,7 +89,7 @@ pub struct NodesCompared {
     pub result: Result<Vec<u32>, Refusal>,
 }
 
-/// Asks a replica for the latest changes in leaves that differ (see [`quoit_storage::journal`]). Since protocol 8.
+/// Asks a replica for the latest changes in leaves that differ (see [`quoit_storage::journal`]).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListChanges {
     /// Common fields.
@@ -155,7 +130,7 @@ pub struct Reconcile {
     pub items: Vec<u64>,
     /// About how many bytes of rows the answer may have.
     pub bytes_max: u32,
-    /// Whether the sender refills lost data. Since protocol 8.
+    /// Whether the sender refills lost data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_refill: Option<bool>,
     /// If there are any, only these ascending parts of the range are compared. Only together with `is_refill`.
@@ -272,7 +247,7 @@ pub struct Settle {
     pub until: HybridTime,
     /// The settled virtual nodes.
     pub vnodes: Vec<VnodeIndex>,
-    /// With a layout: the configuration number of each of them. Those with another number at the receiver are not
+    /// The configuration number of each of them. Those with another number at the receiver are not
     /// settled there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configurations: Vec<ConfigurationNumber>,

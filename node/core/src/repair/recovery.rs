@@ -99,7 +99,7 @@ pub(crate) struct Recovery {
     trusting: BTreeMap<VnodeIndex, PlacementSet>,
     /// Virtual nodes for which the decision may have changed.
     to_judge: BTreeSet<VnodeIndex>,
-    /// The owners of the virtual nodes; `None` while the record has no layout.
+    /// The owners of the virtual nodes; `None` without a record.
     seats: Option<Seats>,
     marking: Marking,
 }
@@ -232,7 +232,7 @@ impl Recovery {
         self.trusting.insert(vnode, PlacementSet::EMPTY);
     }
 
-    /// Follows the owners in a new record with a layout, or in the record with which the node starts.
+    /// Follows the owners in a new record, or in the record with which the node starts.
     pub(crate) fn on_owners(&mut self, record: &ClusterRecord, own: NodeId) {
         let seats = Seats::of(record, own);
         self.seated.retain(|vnode, _| seats.owned.contains(vnode));

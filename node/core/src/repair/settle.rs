@@ -286,8 +286,7 @@ impl Settling {
         let shared = tables.filter(|n| is_held_here(*n) && is_held_by(merged.peer, *n));
         let shared: Vec<Placement> = shared.collect();
         // A former owner shares nothing, and its floor says nothing.
-        let is_replica = record.layout.is_none() || !shared.is_empty();
-        if is_replica && shared.iter().all(|n| merged_for.contains(n)) {
+        if !shared.is_empty() && shared.iter().all(|n| merged_for.contains(n)) {
             let of_vnode = (merged.vnode, NodeId(0))..=(merged.vnode, NodeId(u64::MAX));
             let ended: Vec<_> = self.catching_up.range(of_vnode).map(|(key, _)| *key).collect();
             for key in ended {
@@ -337,10 +336,8 @@ impl Settling {
         for (to, vnodes) in by_node {
             for vnodes in vnodes.chunks(SETTLE_VNODES_MAX) {
                 let (time, vnodes) = (turn.time(), vnodes.to_vec());
-                let configurations = match record.layout {
-                    Some(_) => vnodes.iter().map(|vnode| record.configuration(*vnode)).collect(),
-                    None => Vec::new(),
-                };
+                let configurations =
+                    vnodes.iter().map(|vnode| record.configuration(*vnode)).collect();
                 let message = Settle { epoch, time, until, vnodes, configurations }.into();
                 turn.outbox.push(Effect::ToPeer { to, request: 0, message });
             }
@@ -388,28 +385,22 @@ impl Settling {
         let own = turn.own();
         let Some(record) = turn.cluster.consensus.current() else { return Ok(()) };
         self.kinds.follow(record);
-        let is_same = record.layout.is_none() && record.epoch == settle.epoch;
         let most = record.replication_max().unwrap_or(1);
         let is_there = |vnode: &VnodeIndex| vnode.0 < record.vnodes.get();
         let is_right = |vnode: &VnodeIndex| {
             leader(record, *vnode) == Some(from) && record.is_primary(own, *vnode, most)
         };
         let Settle { until, mut vnodes, configurations, epoch, .. } = settle;
-        let is_fenced = !configurations.is_empty();
         if vnodes.len() > SETTLE_VNODES_MAX
-            || (is_fenced && configurations.len() != vnodes.len())
-            || !vnodes.iter().all(|vnode| is_there(vnode) && (!is_same || is_right(vnode)))
+            || ![0, vnodes.len()].contains(&configurations.len())
+            || !vnodes.iter().all(is_there)
         {
             return Err("settled time of virtual nodes that it does not lead");
         }
-        // Without its configuration number, a virtual node is settled only while no owners have ever changed.
+        // The previous release sends no numbers before it follows the reshaped record. Then nothing is settled.
         let mut numbers = configurations.into_iter();
         vnodes.retain(|vnode| {
-            let number = numbers.next();
-            let is_current = match is_fenced || record.layout.is_some() {
-                true => number == Some(record.configuration(*vnode)),
-                false => true,
-            };
+            let is_current = numbers.next() == Some(record.configuration(*vnode));
             is_right(vnode) && is_current && !record.is_joint(*vnode)
         });
         let knew_all = epoch >= self.kinds.since;

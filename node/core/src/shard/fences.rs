@@ -10,7 +10,6 @@ mod list;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_protocol::edit::ATTEMPTS_SINCE;
 use quoit_ring::{ClusterRecord, Epoch, HybridTime, NodeId, VnodeIndex};
 use quoit_storage::store::CallFence;
 use quoit_storage::version::ChangeName;
@@ -27,8 +26,6 @@ use crate::turn::expiry::corrected_time;
 const PERMIT_MS: u64 = 2_500;
 /// The same beyond a hybrid time that is ahead of all clocks, and so only counts. A whole permit would let repetitions drive it further.
 const COUNTING_MS: u64 = 10;
-/// How long after its start an upgraded node waits to learn the versions of all members, before it stores anything about calls.
-const VERSIONS_MS: u64 = 60_000;
 
 /// See the module's docs.
 #[derive(Default)]
@@ -112,7 +109,7 @@ impl Fences {
             promise.permits = given.chain([(turn.own(), self.skipped)]).collect();
         }
         for known in &mut promise.calls {
-            known.is_complete &= self.gaps.is_empty() && turn.cluster.has_fences();
+            known.is_complete &= self.gaps.is_empty();
             if let Some(attempt) = known.fence {
                 self.add(ChangeName(known.call), attempt, promise.vnode, turn.instant());
             }
@@ -130,17 +127,8 @@ impl Fences {
         if !self.has_items && !self.is_kept {
             return;
         }
-        if !turn.cluster.has_fences() {
-            // Calls get no receipts meanwhile. Nothing is stored yet, so the earlier release can still open the data.
-            self.gaps.insert(None);
-            return;
-        }
         self.list.expire(turn.instant());
-        let may_store = self.is_kept
-            || self.gaps.is_empty()
-            || turn.cluster.have_all_spoken(ATTEMPTS_SINCE)
-            || turn.instant().ms_since(turn.cluster.process.started) >= VERSIONS_MS;
-        if may_store && (is_new || self.storing == 0) {
+        if is_new || self.storing == 0 {
             self.store(turn);
         }
         record.members.iter().for_each(|member| self.ask(member.id, turn));
@@ -184,7 +172,7 @@ impl Fences {
 
     /// Asks a peer for a report.
     pub(crate) fn ask(&self, to: NodeId, turn: &mut Turn<'_>) {
-        if self.has_items && turn.cluster.liveness.speaks(to, ATTEMPTS_SINCE) {
+        if self.has_items && turn.cluster.liveness.is_connected(to) {
             let from = self.peers.get(&to).map(|peer| peer.cursor).unwrap_or_default();
             let message = AskFences { epoch: self.epoch, time: turn.time(), from }.into();
             turn.outbox.push(Effect::ToPeer { to, request: 0, message });

@@ -20,8 +20,6 @@ pub enum Tag {
         from: NodeId,
         /// The coordinator's request id.
         request: u64,
-        /// Whether the coordinator can decode answers with a floor.
-        takes_floor: bool,
         /// Whether the coordinator takes abridged sets.
         takes_abridged: bool,
         /// What the replica compares with its record again before it answers.

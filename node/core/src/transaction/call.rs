@@ -23,7 +23,6 @@ use quoit_storage::version::{DecisionKey, Try};
 
 use super::Ticket;
 use super::ending::Endings;
-use crate::messages::handshake::RULES_SINCE;
 use crate::messages::operation::{Job, Origin, Progress, not_done};
 use crate::messages::tasks::WireDot;
 use crate::shard::dots::Dots;
@@ -56,8 +55,6 @@ pub(crate) struct CallParts {
     pub(crate) is_repeated: bool,
     pub(crate) is_read_only: bool,
     pub(crate) steps: Vec<Step>,
-    /// The refusal for a call that needs intents, while a member runs a version without transactions.
-    pub(crate) version_refusal: Option<Failure>,
 }
 
 /// What a step of a call may use.
@@ -248,13 +245,6 @@ impl Call {
         let is_enabled = tables().flatten().all(Table::has_transactions);
         let Some(table) = table(self.parts.home).and_then(|it| it.decisions).filter(|_| is_enabled)
         else {
-            if let Some(failure) = self.parts.version_refusal.take() {
-                around.turn.refuse(
-                    self.parts.origin,
-                    Failure { unknown: self.parts.is_repeated, ..failure },
-                );
-                return Progress::Done;
-            }
             if self.phase != Phase::Enabling {
                 self.enter(Phase::Enabling, around);
             }
@@ -353,9 +343,7 @@ impl Call {
         failure: Failure,
         around: &mut Surroundings<'_, '_>,
     ) -> Progress {
-        // A coordinator of an earlier release calls no commit unknown.
-        let is_certain = !failure.unknown && around.turn.cluster.has_none_before(RULES_SINCE);
-        self.open_commits -= u32::from(self.phase == Phase::Committing && is_certain);
+        self.open_commits -= u32::from(self.phase == Phase::Committing && !failure.unknown);
         match self.phase {
             Phase::Reading | Phase::Enabling => self.fail(failure, around),
             _ if !self.registries.is_empty() => self.on_registry_failure(failure, around),

@@ -241,7 +241,7 @@ impl Part {
         record: &ClusterRecord,
         turn: &mut Turn<'_>,
     ) {
-        // In a cluster without transactions and buckets, members of an older version would not know the message.
+        // In a cluster without transactions and buckets, no member waits for the report.
         if self.reported.is_none() && !record.needs_hold() {
             return;
         }

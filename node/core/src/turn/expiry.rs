@@ -8,7 +8,7 @@ pub(crate) mod rules;
 
 use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableOptions, WallTime};
+use quoit_ring::{ConflictPolicy, HybridTime, TableOptions, WallTime};
 
 use crate::cluster::Cluster;
 use crate::messages::operation::not_done;
@@ -18,8 +18,6 @@ use crate::turn::Turn;
 /// Sessions carry hybrid time from node to node. So a value that has expired on one node is not live again on the
 /// next one, whose clock may be a little behind.
 const AHEAD_MS_MAX: u64 = 250;
-/// The first version of the peer protocol in which a forwarded write has the field `expiry`.
-const EXPIRY_SINCE: u16 = 6;
 
 /// When the value of a write expires, after the table's default was taken into account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,11 +100,6 @@ pub(crate) fn expires(expiry: ValueExpiry, turn: &Turn<'_>) -> Option<HybridTime
         ValueExpiry::AfterMs(ttl_ms) => Some(expiry_time(turn).plus_ms(ttl_ms)),
         ValueExpiry::At(time) => Some(time),
     }
-}
-
-/// Whether a node can decode this write if it is forwarded.
-pub(crate) fn understands_expiry(node: NodeId, write: &Write, cluster: &Cluster) -> bool {
-    write.expiry == Expiry::TableDefault || cluster.understands(node, EXPIRY_SINCE)
 }
 
 /// The failure that replaces an answer with values that can expire, while this node's clock is wrong. Leaving

@@ -1,6 +1,5 @@
 //! Effects of requests about the access rules in the cluster record.
 
-use quoit_core::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
 use quoit_core::peer::PeerMessage;
 use quoit_core::{Effect, Effects, Event};
 use quoit_protocol::ClientResponse;
@@ -40,29 +39,12 @@ fn refusal(effects: &[Effect]) -> &str {
     }
 }
 
-#[test]
-fn the_first_rule_needs_all_members_connected_and_upgraded() {
-    let (mut bench, node) = (Bench::new(ConflictPolicy::Latest), NodeId(3));
-    bench.handle(Event::PeerDisconnected { node });
-    assert!(refusal(&change(&mut bench)).contains("n3 cannot be reached"));
-    bench.handle(Event::PeerConnected { node, version: LAYOUT_SINCE });
-    assert!(refusal(&change(&mut bench)).contains("n3 runs an older version"));
-    bench.handle(Event::PeerConnected { node, version: EXTENSION_SINCE });
-    assert!(proposes(&change(&mut bench)));
-}
-
 /// The record of this node has the change already, but may be outdated.
 #[test]
 fn a_later_rule_is_proposed_while_a_member_is_away_even_if_it_seems_to_change_nothing() {
     let (mut bench, _) = bench_with_rules();
     bench.handle(Event::PeerDisconnected { node: NodeId(3) });
     assert!(proposes(&change(&mut bench)));
-}
-
-#[test]
-fn with_rules_in_the_record_a_node_refuses_older_peers() {
-    let hello = bench_with_rules().0.core.hello(([127, 0, 0, 1], 7_000).into());
-    assert_eq!(hello.version_min, EXTENSION_SINCE);
 }
 
 #[test]

@@ -74,7 +74,7 @@ pub fn record(genesis: &Genesis, policy: ConflictPolicy) -> ClusterRecord {
     let options = TableOptions { policy, ..TableOptions::default() };
     record.tables.push(Table::new(TableId(1), "t", options));
     record.table_id_next = TableId(2);
-    record
+    record.reshaped()
 }
 
 impl Bench {

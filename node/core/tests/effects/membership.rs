@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 
 use quoit_core::event::{CoreTask, StorageAnswer, Tag};
-use quoit_core::handshake::{LAYOUT_SINCE, PEER_VERSION_MIN};
 use quoit_core::peer::{
     AskPromise, AskRecord, Ballot, Decided, MergeAnswer, NotMember, PeerMerge, PeerMessage, Ping,
     Prepare, Refusal,
@@ -65,16 +64,6 @@ fn a_node_stops_once_it_follows_a_record_in_which_it_is_no_member() {
 }
 
 #[test]
-fn with_changed_members_a_node_refuses_peers_that_do_not_know_such_records() {
-    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 7_000));
-    let mut bench = Bench::new(ConflictPolicy::Latest);
-    assert_eq!(bench.core.hello(address).version_min, PEER_VERSION_MIN);
-    let record = next(&bench);
-    follow(&mut bench, &record);
-    assert_eq!(bench.core.hello(address).version_min, LAYOUT_SINCE);
-}
-
-#[test]
 fn operators_get_the_record_with_the_changes_of_members() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let record = next(&bench);
@@ -128,7 +117,7 @@ fn a_former_member_stops_when_a_member_tells_it() {
 }
 
 #[test]
-fn a_refusal_because_of_another_record_asks_for_that_record_once_members_have_changed() {
+fn a_refusal_because_of_another_record_asks_for_that_record() {
     let refused = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::WrongConfiguration) };
     let asks = |effects: &Effects| {
         let asks = |effect: &&Effect| {
@@ -137,26 +126,8 @@ fn a_refusal_because_of_another_record_asks_for_that_record_once_members_have_ch
         effects.iter().filter(asks).count()
     };
     let (mut bench, _) = bench_with_layout();
-    assert_eq!(asks(&bench.peer(2, 0, refused.clone())), 1);
+    assert_eq!(asks(&bench.peer(2, 0, refused)), 1);
     assert_eq!(asks(&bench.peer(2, 0, merged())), 0);
-    let mut unchanged = Bench::new(ConflictPolicy::Latest);
-    assert_eq!(asks(&unchanged.peer(2, 0, refused)), 0);
-}
-
-#[test]
-fn members_change_only_when_all_connected_ones_can_read_the_record() {
-    let mut bench = Bench::new(ConflictPolicy::Latest);
-    let zone = bench.followed().members[0].zone.clone();
-    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 7_000));
-    let joining = Staged::Join(Member { id: NodeId(4), address, zone, capacity: 1 });
-    let stage = MembersChange::Stage(vec![joining]);
-    bench.handle(Event::PeerConnected { node: NodeId(3), version: PEER_VERSION_MIN });
-    assert_refused(&change(&mut bench, stage.clone()), "n3 runs an older version");
-    bench.handle(Event::PeerConnected { node: NodeId(3), version: LAYOUT_SINCE });
-    let prepares = change(&mut bench, stage)
-        .into_iter()
-        .filter(|effect| matches!(effect, Effect::ToPeer { message: PeerMessage::Prepare(_), .. }));
-    assert_eq!(prepares.count(), 2);
 }
 
 #[test]

@@ -390,10 +390,8 @@ fn the_encoding_of_a_ping_does_not_change() {
     assert_eq!(&frame_of(&merged).body[..], b"\x92\x05\x81\xa2Ok\xc0");
 }
 
-/// Nodes with peer protocol 5 refuse a message with more fields than they know. So an absent field of protocol 6 must
-/// not be encoded.
 #[test]
-fn messages_without_floors_are_encoded_as_in_peer_protocol_5() {
+fn a_floor_is_the_last_field_and_absent_if_there_is_none() {
     let (time, bytes) = (HybridTime(5), Bytes::from_static(b"b"));
     let found = |floor| {
         let found = Ok((bytes.clone(), Vec::new()));
@@ -417,7 +415,6 @@ fn messages_without_floors_are_encoded_as_in_peer_protocol_5() {
     assert_eq!(with[1..], [&without[1..], &[7]].concat());
 }
 
-/// Nodes with peer protocol 6 must understand the requests for ascending pages, so the direction is no field.
 #[test]
 fn the_direction_of_a_page_is_in_the_kind_of_its_frame() {
     let ascending = frame_of(&page().into());
@@ -427,9 +424,8 @@ fn the_direction_of_a_page_is_in_the_kind_of_its_frame() {
     assert_eq!((descending.kind, descending.body), (170, ascending.body));
 }
 
-/// Without a layout in the cluster record, nodes may still speak peer protocol 5.
 #[test]
-fn exchanges_without_configuration_numbers_are_encoded_as_in_peer_protocol_5() {
+fn configuration_numbers_are_encoded_as_in_the_previous_release() {
     let head = |configuration| RepairHead {
         epoch: Epoch(1),
         placement: Placement::new(3),
@@ -446,7 +442,6 @@ fn exchanges_without_configuration_numbers_are_encoded_as_in_peer_protocol_5() {
         )
         .body
     };
-    assert_eq!(&roots(None, Vec::new())[..], b"\x93\x94\x01\x03\x05\x09\x00\x90");
     assert_eq!(
         &roots(Some(number), vec![(VnodeIndex(2), number)])[..],
         b"\x94\x95\x01\x03\x05\x09\x07\x00\x90\x91\x92\x02\x07"

@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quoit_core::event::{StorageAnswer, StorageRequest};
-use quoit_core::handshake::{LAYOUT_SINCE, PEER_VERSION_MIN};
 use quoit_core::operation::not_done;
 use quoit_core::peer::{
     AskPromise, ChangeForwarded, Detail, Forward, Forwarded, HandOver, PeerAccept, PeerMessage,
@@ -16,12 +15,10 @@ use quoit_core::peer::{
 use quoit_core::{Effect, Effects, Event, Now};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
-    ChangeTables, ClientRequest, ClientResponse, Failure, FailureCode, Get, Head, Key, Seen,
-    Sibling, TableChange, Write, WriteId, Written, value_checksum,
+    ClientResponse, Failure, FailureCode, Get, Head, Key, Seen, Sibling, Write, WriteId, Written,
+    value_checksum,
 };
-use quoit_ring::{
-    ConflictPolicy, Epoch, HybridTime, Level, NodeId, Placement, TableOptions, WallTime,
-};
+use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId, Placement, WallTime};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{MutationOutcome, Promised};
@@ -411,37 +408,5 @@ fn tables_with_another_policy_have_no_exact_conditions() {
         let [(9, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
         assert_eq!(failure.code, FailureCode::Invalid);
         assert!(failure.message.contains("only register tables have exact conditions"));
-    }
-}
-
-#[test]
-fn nodes_talk_only_to_peers_that_know_register_tables_while_there_is_one() {
-    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 7_000));
-    let oldest = |policy| Bench::new(policy).core.hello(address).version_min;
-    assert_eq!(oldest(ConflictPolicy::Latest), PEER_VERSION_MIN);
-    assert_eq!(oldest(ConflictPolicy::Register), LAYOUT_SINCE);
-}
-
-#[test]
-fn a_register_table_is_created_only_if_all_connected_members_know_such_tables() {
-    let create = |policy| {
-        let (name, options) = ("r".to_owned(), TableOptions { policy, ..TableOptions::default() });
-        let change = TableChange::Create { name, options };
-        ClientRequest::from(ChangeTables { change, deadline_ms: 500 })
-    };
-    for (policy, version, is_refused) in [
-        (ConflictPolicy::Register, PEER_VERSION_MIN, true),
-        (ConflictPolicy::Latest, PEER_VERSION_MIN, false),
-        (ConflictPolicy::Register, LAYOUT_SINCE, false),
-    ] {
-        let mut bench = Bench::new(ConflictPolicy::Latest);
-        bench.handle(Event::PeerConnected { node: NodeId(3), version });
-        let answers = answers(&bench.ask(9, create(policy)));
-        match &answers[..] {
-            [(9, ClientResponse::Failure(failure))] if is_refused => {
-                assert!(failure.message.starts_with("n3 runs an older version"), "{failure:?}");
-            }
-            answers => assert!(answers.is_empty() && !is_refused, "{answers:?}"),
-        }
     }
 }

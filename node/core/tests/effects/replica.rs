@@ -19,8 +19,7 @@ fn a_replica_drops_requests_after_their_deadline() {
     assert_eq!(bench.peer(2, 76, PeerRead { head: late, ..read.clone() }), []);
     let fence = read.head.fence();
     assert_eq!(bench.peer(2, 77, read).len(), 1);
-    let tag =
-        Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, takes_abridged: false, fence };
+    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, fence };
     assert_eq!(bench.storage(tag, StorageAnswer::TooLate), []);
     assert_eq!(bench.core.counters().too_late, 2);
 }
@@ -72,8 +71,7 @@ fn a_replica_answers_a_peer_from_its_storage() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let read = read_of(bench.peer_head(TIME));
     let fence = read.head.fence();
-    let tag =
-        Tag::Peer { from: NodeId(2), request: 77, takes_floor: true, takes_abridged: false, fence };
+    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, fence };
     let request = StorageRequest::Read {
         key: bench.stored_key(),
         placement: Placement::new(3),
@@ -106,28 +104,17 @@ fn a_replica_answers_a_peer_from_its_storage() {
 /// A peer that was just started has connected to this node, but this node not to the peer. If the peer got no floors,
 /// it could rebuild keys with data that was deleted long ago.
 #[test]
-fn a_coordinator_that_takes_floors_gets_them_before_this_node_has_connected_to_it() {
+fn a_coordinator_gets_floors_before_this_node_has_connected_to_it() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
-    for takes_floor in [false, true] {
-        let head = bench.peer_head(HybridTime::ZERO);
-        bench.peer(2, 4, PeerRead { detail: Detail::Values, takes_floor, ..read_of(head) });
-        let tag = Tag::Peer {
-            from: NodeId(2),
-            request: 4,
-            takes_floor,
-            takes_abridged: false,
-            fence: head.fence(),
-        };
-        let found = ReadResult {
-            floor: HybridTime(7),
-            ..ReadResult::without_values(Found::Set(Bytes::new()))
-        };
-        let answered = bench.storage(tag, StorageAnswer::Found(found));
-        let [Effect::ToPeer { message: PeerMessage::ReadAnswer(answer), .. }] = &answered[..]
-        else {
-            panic!("{answered:?}");
-        };
-        assert_eq!(answer.floor, takes_floor.then_some(HybridTime(7)));
-    }
+    let head = bench.peer_head(HybridTime::ZERO);
+    bench.peer(2, 4, PeerRead { detail: Detail::Values, ..read_of(head) });
+    let tag = Tag::Peer { from: NodeId(2), request: 4, takes_abridged: false, fence: head.fence() };
+    let found =
+        ReadResult { floor: HybridTime(7), ..ReadResult::without_values(Found::Set(Bytes::new())) };
+    let answered = bench.storage(tag, StorageAnswer::Found(found));
+    let [Effect::ToPeer { message: PeerMessage::ReadAnswer(answer), .. }] = &answered[..] else {
+        panic!("{answered:?}");
+    };
+    assert_eq!(answer.floor, Some(HybridTime(7)));
 }

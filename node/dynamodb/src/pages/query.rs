@@ -88,19 +88,14 @@ impl Operation for PartitionRead {
         let (index, mut page) = (self.selection.find_index(&table, context).await?, Page::new());
         let last = match index {
             Some(index) => self.read_index(&table, &index, &mut page).await?,
-            None => self.read_table(context, &table, &mut page).await?,
+            None => self.read_table(&table, &mut page).await?,
         };
         Ok(self.selection.answer(page, last))
     }
 }
 
 impl PartitionRead {
-    async fn read_table(
-        &self,
-        context: &Context<'_>,
-        table: &ItemTable,
-        page: &mut Page,
-    ) -> Continuation {
+    async fn read_table(&self, table: &ItemTable, page: &mut Page) -> Continuation {
         let (selection, keys) = (&self.selection, table.rules().keys);
         // AWS reports the faults of the start key before those of the filter.
         let start = selection.start_in(&keys)?;
@@ -108,8 +103,7 @@ impl PartitionRead {
         start.as_ref().map(|start| range.check_start(start)).transpose()?;
         let has_one_row = keys.sort.is_none();
         refuse_if! {
-            // A node of an earlier release may have given the client this key.
-            has_one_row && start.is_some() && context.is_upgraded() =>
+            has_one_row && start.is_some() =>
                 "The query can return at most one row and cannot be restarted",
         }
         if let Some(filter) = &selection.filter {

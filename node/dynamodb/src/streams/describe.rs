@@ -114,7 +114,6 @@ impl Request for DescribeStream {
 
 impl Operation for StreamDescription {
     async fn run(self, context: &Context<'_>) -> Result<Reply, Error> {
-        let is_upgraded = context.is_upgraded();
         let stream = &Stream::find_fresh(context, &self.arn).await?;
         let is_wanted = |id: &String| !self.wants_children && Some(id) > self.start.as_ref();
         let wanted: Vec<_> = stream.shards().filter(|(_, id)| is_wanted(id)).collect();
@@ -122,7 +121,7 @@ impl Operation for StreamDescription {
         let bounds = try_join_all(listed.iter().map(|(lane, _)| stream.bounds(*lane))).await?;
         let has_ended = stream.feed.phase == Phase::Ended;
         let shards = listed.iter().zip(bounds).map(|((lane, id), bounds)| {
-            json!({ "ShardId": id, "SequenceNumberRange": range(*lane, bounds, has_ended, is_upgraded) })
+            json!({ "ShardId": id, "SequenceNumberRange": range(*lane, bounds, has_ended) })
         });
         let mut description = json!({
             "StreamArn": self.arn.to_string(),
@@ -142,13 +141,11 @@ impl Operation for StreamDescription {
 
 /// Readers take a shard with an end for closed. The range of a closed shard without records has the one number at which a
 /// reader finds that end.
-fn range(lane: Lane, bounds: LaneBounds, has_ended: bool, is_upgraded: bool) -> Value {
+fn range(lane: Lane, bounds: LaneBounds, has_ended: bool) -> Value {
     let text = |number| SequenceNumber { lane, number }.to_string();
     let last = has_ended.then(|| bounds.next.saturating_sub(1).max(bounds.oldest));
     let first = SequenceNumber { lane, number: bounds.oldest };
-    // The reader may take the number to a node of an earlier release, which knows only those of records.
-    let start = if is_upgraded { first.as_start() } else { first.to_string() };
-    json!({ "StartingSequenceNumber": start, "EndingSequenceNumber": last.map(text) })
+    json!({ "StartingSequenceNumber": first.as_start(), "EndingSequenceNumber": last.map(text) })
 }
 
 fn status(phase: Phase) -> &'static str {

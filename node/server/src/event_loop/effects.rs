@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quoit_core::event::{Effect, Effects, Event, StorageRequest};
 use quoit_core::{ConnectionId, Now, Spent};
-use quoit_protocol::members::{ANNOUNCED_RECORD, SHARDS_SINCE};
-use quoit_protocol::status::JobStatus;
+use quoit_protocol::members::ANNOUNCED_RECORD;
 use quoit_protocol::{ClientResponse, RecordAnswer};
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
@@ -81,9 +80,8 @@ impl EventLoop {
         };
         let has_new_names = std::mem::replace(&mut self.table_names, names).iter().any(has_moved);
         if self.members != record.members || has_new_stage || has_new_names {
-            let is_first = self.members.is_empty();
             self.members.clone_from(&record.members);
-            if (record.layout.is_some() || !is_first) && self.shard.is_first() {
+            if self.shard.is_first() {
                 self.announce(record, self.callers.informed().collect());
             }
         }
@@ -117,19 +115,16 @@ impl EventLoop {
         self.callers.adapt(connection, &mut message);
         self.relocation.adapt(&mut message);
         match &mut message {
-            ClientResponse::Welcome(welcome) if welcome.version >= SHARDS_SINCE => {
+            ClientResponse::Welcome(welcome) => {
                 welcome.shard_ports = self.shards.ports().to_vec();
             }
             ClientResponse::Status(status) => {
                 self.report_files(status);
                 status.problems.extend(self.directories.idle_problems());
                 self.backups.report(status);
-                if self.callers.knows(connection, JobStatus::SINCE) {
-                    status.jobs = self.metrics.jobs();
-                }
+                status.jobs = self.metrics.jobs();
                 if let Some(activity) = &mut status.activity {
                     activity.measured = self.metrics.measured();
-                    self.callers.withhold_apis(connection, &mut activity.measured);
                 }
             }
             _ => {}

@@ -260,14 +260,12 @@ async fn welcome_peer(
     let verdict = shared
         .certified_id(bearer, node)
         .and_then(|certified| shared.judge(&own, &theirs, certified))
-        .and_then(|()| shared.check_member(&own, &theirs));
+        .and_then(|()| shared.check_process(&theirs));
     let verdict = match verdict {
         Ok(()) => twins::check(shared, connection, &theirs).await,
         refused => refused,
     };
-    let version = own.common_version(&theirs);
-    let welcome =
-        PeerWelcome { hello: own.for_version(theirs.version_max), refused: verdict.clone().err() };
+    let welcome = PeerWelcome { hello: own.readable_by(&theirs), refused: verdict.clone().err() };
     send_now(&mut send, &PeerMessage::Welcome(welcome)).await?;
     if let Err(reason) = verdict {
         // Dropping the stream would discard a welcome that has not been sent yet.
@@ -280,7 +278,6 @@ async fn welcome_peer(
     let link = shared.peer_link(connection.clone(), theirs.address);
     let from = Origin::Peer { node, address: link.address, dialled: false };
     let mut tasks = Tasks::new(Arc::clone(shared), Arc::clone(&link), from);
-    tasks.takes_series = version >= quoit_protocol::frame::FRAME_SERIES_SINCE;
     tasks.background(send, frames);
     tasks.foreground(answers, requests);
     Ok((node, tasks, link))

@@ -8,6 +8,7 @@ use quoit_quic::Shortcut;
 use tokio::task::JoinSet;
 
 use super::closing::{Close, Fault};
+use super::limits::STREAM_RECEIVE_WINDOW_BYTES;
 use super::link::Link;
 use super::origin::Origin;
 use super::outbox::Outbox;
@@ -30,8 +31,6 @@ pub(super) struct Tasks {
     shared: Arc<Shared>,
     link: Arc<Link>,
     from: Origin,
-    /// Whether the other side reads several large frames from one stream.
-    pub(super) takes_series: bool,
     set: JoinSet<Result<(), Fault>>,
 }
 
@@ -40,7 +39,7 @@ impl Tasks {
         if let Origin::Peer { node, .. } = from {
             shared.peer_traffic().begin(node, &link.connection);
         }
-        Self { shared, link, from, takes_series: false, set: JoinSet::new() }
+        Self { shared, link, from, set: JoinSet::new() }
     }
 
     /// Starts reading and writing the foreground stream.
@@ -81,9 +80,14 @@ impl Tasks {
         large_priority: i32,
     ) {
         let connection = self.link.connection.clone();
-        let takes_series = self.takes_series;
+        let series_bytes = match self.from {
+            // The next stream has a window of its own.
+            Origin::Peer { .. } => STREAM_RECEIVE_WINDOW_BYTES as usize / 2,
+            // A client reads such a stream to its end, and expects one answer in it.
+            _ => 0,
+        };
         self.set.spawn(async move {
-            outbox.write(&connection, send, large_priority, takes_series).await
+            outbox.write(&connection, send, large_priority, series_bytes).await
         });
         self.set.spawn(read_stream(frames, self.from, Arc::clone(&self.link)));
     }

@@ -16,7 +16,7 @@ use quinn::{Connection, ConnectionError, SendStream};
 use quoit_certificates::authority::any_node_name;
 use quoit_certificates::bearer::{Bearer, bearer_of_connection};
 use quoit_core::peer::{KIND_OPEN, PeerHello, PeerMessage};
-use quoit_protocol::frame::{FRAME_SERIES_SINCE, put_frame};
+use quoit_protocol::frame::put_frame;
 use quoit_ring::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -224,10 +224,9 @@ impl Dialler {
 
     /// Sends requests on this connection from here on.
     fn start_using(&self, welcomed: Welcomed) -> (Arc<Link>, Running) {
-        let Welcomed { link, background, foreground, version } = welcomed;
+        let Welcomed { link, background, foreground, .. } = welcomed;
         let from = Origin::Peer { node: self.node, address: link.address, dialled: true };
         let mut tasks = Tasks::new(Arc::clone(&self.shared), Arc::clone(&link), from);
-        tasks.takes_series = version >= FRAME_SERIES_SINCE;
         tasks.background(background.0, background.1);
         tasks.foreground(foreground.0, foreground.1);
         self.shared.add_dialled(self.node, &link);
@@ -374,7 +373,7 @@ async fn exchange_hellos(
 ) -> Result<Welcomed, Fault> {
     let opened = connection.open_bi().await.map_err(|_| Fault::Lost)?;
     let (mut send, mut frames) = framed(shared, opened, BACKGROUND_PRIORITY)?;
-    send_now(&mut send, &PeerMessage::Hello(own.clone().for_version(own.version_min))).await?;
+    send_now(&mut send, &PeerMessage::Hello(own.clone())).await?;
     let first = frames.first().await?;
     let PeerMessage::Welcome(welcome) = PeerMessage::read(&first).map_err(Fault::garbage)? else {
         return Err(Fault::garbage("the first answer is no welcome"));

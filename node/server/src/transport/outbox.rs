@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use super::closing::{Close, Fault, NOT_READING};
-use super::limits::{STREAM_RECEIVE_WINDOW_BYTES, UNREAD_SHARE, UNREAD_TIMEOUT};
+use super::limits::{UNREAD_SHARE, UNREAD_TIMEOUT};
 use super::stats::{Counters, add, sub};
 
 /// Size in bytes at which a chunk of the queue is complete; the next message begins a new one.
@@ -129,19 +129,18 @@ impl Outbox {
         self.wake();
     }
 
-    /// Writes the queue to its stream, and large frames to others: several to each if the other side `takes_series`.
-    /// Returns `Ok` only after
-    /// [`Outbox::finish`], once the other side has received everything.
+    /// Writes the queue to its stream, and large frames to others. Each of these ends once it has `series_bytes`.
+    /// Returns `Ok` only after [`Outbox::finish`], once the other side has received everything.
     pub(super) async fn write(
         &self,
         connection: &Connection,
         mut stream: SendStream,
         large_priority: i32,
-        takes_series: bool,
+        series_bytes: usize,
     ) -> Result<(), Fault> {
         let written = tokio::try_join!(
             self.write_shared(&mut stream),
-            self.write_large(connection, large_priority, takes_series)
+            self.write_large(connection, large_priority, series_bytes)
         );
         self.written.notify_one();
         written.map(|_| ())
@@ -201,7 +200,7 @@ impl Outbox {
         &self,
         connection: &Connection,
         priority: i32,
-        takes_series: bool,
+        series_bytes: usize,
     ) -> Result<(), Fault> {
         let mut open: Option<(SendStream, usize)> = None;
         loop {
@@ -225,8 +224,7 @@ impl Outbox {
             };
             stream.set_priority(priority).map_err(|_| Fault::Lost)?;
             self.write_all_chunks(&mut stream, &mut [frame]).await?;
-            // The next stream has a window of its own.
-            if takes_series && bytes < STREAM_RECEIVE_WINDOW_BYTES as usize / 2 {
+            if bytes < series_bytes {
                 open = Some((stream, bytes));
             } else if self.queue().is_finishing {
                 end(&mut stream).await?;

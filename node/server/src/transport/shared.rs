@@ -8,7 +8,7 @@ use std::time::Instant;
 use quinn::{Connection, Endpoint};
 use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
-use quoit_core::handshake::{self, LAYOUT_SINCE};
+use quoit_core::handshake::{self};
 use quoit_core::peer::{Class, PeerHello};
 use quoit_protocol::share::leaves_room;
 use quoit_ring::{ClusterId, Epoch, NodeId, ShardCount, ShardId, canonical};
@@ -137,29 +137,7 @@ impl Shared {
         if state.closing {
             return Vec::new();
         }
-        if self.hello.borrow().as_ref().is_some_and(refuses_strangers) {
-            let gone = state
-                .accepted
-                .iter()
-                .filter(|(peer, _)| wanted.iter().all(|(node, _)| node != *peer));
-            gone.for_each(|(_, link)| {
-                Close::NotMember.close(&link.connection, "no longer a member of the cluster");
-            });
-        }
         state.members.set(wanted, self.node)
-    }
-
-    /// Checks that a peer which opened a connection is a member, if this node refuses strangers. A peer with a
-    /// later record than this node's passes, because it may be a member by that record.
-    pub(super) fn check_member(&self, own: &PeerHello, theirs: &PeerHello) -> Result<(), String> {
-        let is_judged = refuses_strangers(own) && theirs.epoch <= own.epoch;
-        if is_judged && !self.state().members.has(theirs.node) {
-            return Err(format!(
-                "{} is not a member of the cluster, according to version {} of its record",
-                theirs.node, own.epoch
-            ));
-        }
-        self.check_process(theirs)
     }
 
     /// Judges the hello of a peer, and notes if this node must split to talk to it.
@@ -452,18 +430,11 @@ impl Shared {
     }
 }
 
-/// Whether a node with this hello accepts connections of nodes that are no members by its record. It does so once
-/// members have changed. The core tells such a node the present record, and ignores everything else that it says.
-/// Otherwise a node that was away could not find out that it has left the cluster, or that all members that it knows
-/// have left.
+/// Whether a node with this hello may have connections of nodes that are no members by its record. The core tells such a node the
+/// present record, and ignores everything else that it says. Otherwise a node that was away could not find out that it has left the
+/// cluster, or that all members that it knows have left.
 fn admits_strangers(own: &PeerHello) -> bool {
-    own.version_min >= LAYOUT_SINCE
-}
-
-/// Whether a node with this hello refuses nodes that are no members. Without a cluster record (epoch 0) nobody can say
-/// which nodes are members.
-fn refuses_strangers(own: &PeerHello) -> bool {
-    own.epoch > Epoch(0) && !admits_strangers(own)
+    own.epoch > Epoch(0)
 }
 
 fn remove(links: &mut BTreeMap<NodeId, Arc<Link>>, node: NodeId, link: &Arc<Link>) {

@@ -15,7 +15,7 @@ use quoit_certificates::bearer::bearer_of_connection;
 use quoit_certificates::material::TlsMaterial;
 use quoit_certificates::roles::AccessRules;
 use quoit_core::operation::not_done;
-use quoit_protocol::founding::{Abilities, Found, FoundingMessage, Vacancy};
+use quoit_protocol::founding::{Found, FoundingMessage, Vacancy};
 use quoit_protocol::frame::{BODY_BYTES_MAX, Frame, SHARED_STREAM_BODY_BYTES_MAX, take_frame};
 use quoit_protocol::rights::Need;
 use quoit_protocol::{ClientRequest, ClientResponse, FailureCode};
@@ -165,7 +165,8 @@ async fn converse(reception: &Reception, connection: &Connection) -> Option<()> 
     // know, so a refusal for good would be wrong.
     let answer = ClientResponse::from(not_done(FailureCode::Unavailable, EMPTY));
     write(&mut send, |buffer| answer.put(hello.request, buffer)).await?;
-    if let Some(reason) = reception.rules.rights_of(Access::NONE, &bearer).refuse(Need::Operate) {
+    let rights = reception.rules.rights_of(Access::NONE, &bearer);
+    if let Some(reason) = greeting.mismatch().or_else(|| rights.refuse(Need::Operate)) {
         let frame = read(&mut receive, SHARED_STREAM_BODY_BYTES_MAX).await?;
         let refusal = FoundingMessage::Forbidden(reason);
         return write(&mut send, |buffer| refusal.put(frame.request, buffer)).await;
@@ -174,8 +175,7 @@ async fn converse(reception: &Reception, connection: &Connection) -> Option<()> 
     let Ok(FoundingMessage::Found(request)) = FoundingMessage::read(&frame) else { return None };
     let (answer, answered) = oneshot::channel();
     reception.questions.send(Question { request, answer }).await.ok()?;
-    let mut vacancy = answered.await.ok()?;
-    vacancy.abilities.take_if(|_| greeting.version_max < Abilities::SINCE);
+    let vacancy = answered.await.ok()?;
     let answer = FoundingMessage::Vacancy(Box::new(vacancy));
     write(&mut send, |buffer| answer.put(frame.request, buffer)).await
 }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Rescaling, Stage, Step};
-use crate::growth::{GROWTH_SINCE, ReplicaChoice};
+use crate::growth::ReplicaChoice;
 use crate::layout::draft::Draft;
 use crate::layout::widths::{narrow, widen_beside};
 use crate::layout::{PlannedMove, Rejected};
@@ -90,7 +90,7 @@ impl Draft {
             return Err(Rejected::Rescaled(found.name.clone()));
         }
         found.replica_choice = ReplicaChoice::User;
-        self.record.require_version(GROWTH_SINCE);
+        self.record.upgrade();
         Ok(())
     }
 
@@ -114,7 +114,6 @@ impl Draft {
         self.layout.rescalings.retain(|it| it.table != table);
         if !steps_between(&self.whole(), &from, &to).is_empty() {
             self.layout.rescalings.push(Rescaling::new(table, from, to, Stage::Staged));
-            self.record.extension.get_or_insert_default();
         }
         if self.layout.rescalings == earlier { Err(Rejected::NothingToDo) } else { Ok(()) }
     }

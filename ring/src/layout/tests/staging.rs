@@ -104,9 +104,9 @@ fn the_smaller_datacenter_goes_on_alone() {
     {
         let record = three_and_two(numbers, Level::Two);
         let alone = settled(planned(&record, [1, 2, 3].map(going).to_vec()));
-        assert_eq!((alone.members.len(), alone.needs_version_7()), (2, true));
+        assert_eq!((alone.members.len(), alone.replication_max()), (2, Some(3)));
         assert_eq!(alone.unmet_levels(), []);
-        assert!(!alone.for_clients().needs_version_7());
+        assert_eq!(alone.for_clients().replication_max(), Some(2));
         // Its members can be replaced, but not become fewer.
         assert_eq!(settled(planned(&alone, vec![leave(4), join_in(6, "b")])).members.len(), 2);
         let too_few = Rejected::TooFewMembers { staying: 1, needed: 2 };

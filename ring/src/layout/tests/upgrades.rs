@@ -12,7 +12,7 @@ fn clients_accept_a_record_whose_table_has_lost_the_datacenter_that_its_level_ne
     let mut record = three_and_two(Some((2, 1)), Level::Quorum);
     record = settled(planned(&record, [1, 2, 3].map(leave).to_vec()));
     record.tables[0].options.write_level = Level::Two;
-    assert_eq!((record.check(), record.needs_version_7()), (Ok(()), false));
+    assert_eq!(record.check(), Ok(()));
 
     let shown = record.for_clients();
     assert_eq!((shown.check(), shown.tables[0].options.write_level), (Ok(()), Level::Two));

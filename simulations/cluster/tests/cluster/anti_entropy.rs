@@ -8,7 +8,7 @@ use quoit_core::peer::{
 use quoit_core::{CoreConfig, Effect, Event};
 use quoit_protocol::{AskRepair, ClientResponse};
 use quoit_ring::{
-    ConflictPolicy, Epoch, HybridTime, Level, NodeId, Placement, TableId, TableOptions, VnodeIndex,
+    ConflictPolicy, HybridTime, Level, NodeId, Placement, TableId, TableOptions, VnodeIndex,
 };
 use quoit_storage::layout::vnode_range;
 
@@ -230,7 +230,7 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
         placement: Placement::new(3),
         time: HybridTime::ZERO,
         deadline_ms: 1_000,
-        configuration: None,
+        configuration: Some(record.configurations[0]),
     };
     let is_shared = |vnode: &VnodeIndex| {
         record.is_primary(node(1), *vnode, 3) && record.is_primary(node(2), *vnode, 3)
@@ -239,11 +239,11 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     let foreign = record.vnodes.all().find(|vnode| !is_shared(vnode)).expect("some");
     let (from, to) = vnode_range(record.vnodes, shared);
     let floor = HybridTime::ZERO;
-    let roots = |first, roots| CompareRoots {
+    let roots = |vnodes: Vec<VnodeIndex>, count| CompareRoots {
         head,
-        first,
-        roots,
-        vnodes: Vec::new(),
+        first: 0,
+        roots: vec![(floor, 0); count],
+        vnodes: vnodes.into_iter().map(|vnode| (vnode, record.configurations[0])).collect(),
         giving_up: Vec::new(),
     };
     let nodes = |vnode, depth, nodes| CompareNodes { head, vnode, floor, depth, nodes };
@@ -272,18 +272,17 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     };
     let (here, there) = (key_of(shared), key_of(foreign));
     let bad: Vec<PeerMessage> = vec![
-        roots(0, vec![(floor, 0); 9]).into(),
-        roots(u32::MAX, vec![(floor, 0)]).into(),
-        roots(0, vec![(floor, 0); 300]).into(),
-        nodes(foreign, 0, vec![(0, 0)]).into(),
+        roots(vec![shared], 9).into(),
+        roots(vec![VnodeIndex(8)], 1).into(),
+        roots(vec![shared; 300], 300).into(),
         nodes(VnodeIndex(8), 0, vec![(0, 0)]).into(),
         nodes(shared, 0, vec![(1, 0)]).into(),
         nodes(shared, 200, vec![(1, 0)]).into(),
         nodes(shared, 13, vec![(0, 0); 1_025]).into(),
-        changes(foreign, vec![0]).into(),
+        changes(VnodeIndex(8), vec![0]).into(),
         changes(shared, vec![1, 0]).into(),
         changes(shared, vec![70_000]).into(),
-        Reconcile { vnode: foreign, ..reconcile.clone() }.into(),
+        Reconcile { vnode: VnodeIndex(8), ..reconcile.clone() }.into(),
         Reconcile { from: Bytes::from_static(&[255; 8]), ..reconcile.clone() }.into(),
         Reconcile {
             to: Some(Bytes::from_static(&[255; 9])),
@@ -292,7 +291,7 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
         }
         .into(),
         Reconcile { items: vec![1; 5_000], ..reconcile.clone() }.into(),
-        push(foreign, Vec::new()).into(),
+        push(VnodeIndex(8), Vec::new()).into(),
         push(shared, vec![row(there.bytes(), b"")]).into(),
         push(shared, vec![row(here.bytes(), b"no set")]).into(),
         push(shared, vec![row(b"no key", b"")]).into(),
@@ -308,9 +307,8 @@ fn an_invalid_exchange_request_is_refused_and_counted_and_closes_the_connection(
     assert_eq!(world.core(node(1)).counters().malformed, count);
     assert!(world.stored(node(1), table, "somewhere").is_some_and(|set| set.is_empty()));
 
-    // A peer with another version of the record has done nothing wrong.
-    let old = RepairHead { epoch: Epoch(0), ..head };
-    let (answers, closed) = ask(&mut world, CompareRoots { head: old, ..roots(0, Vec::new()) });
+    // A peer with a record of an earlier release names no virtual nodes, and has done nothing wrong.
+    let (answers, closed) = ask(&mut world, roots(Vec::new(), 1));
     let [PeerMessage::RootsCompared(RootsCompared { result, .. })] = &answers[..] else {
         panic!("{answers:?}")
     };

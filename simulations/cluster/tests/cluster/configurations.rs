@@ -22,7 +22,6 @@ fn follow(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
     let records = running.iter().map(|id| world.record(*id));
     let mut record = records.max_by_key(|record| record.epoch).expect("one runs").clone();
     record.epoch.0 += 1;
-    record.layout.get_or_insert_default();
     change(&mut record);
     for id in &running {
         let from = if *id == node(1) { node(2) } else { node(1) };

@@ -1,7 +1,6 @@
 //! Datacenters that count separately: what each level needs, what goes on while they cannot reach each other, and nodes that
 //! start or lose their disks meanwhile.
 
-use quoit_core::handshake::{PeerHello, judge};
 use quoit_core::peer::PeerMessage;
 use quoit_core::{CoreConfig, Effect};
 use quoit_protocol::{Failure, FailureCode, Seen};
@@ -269,15 +268,4 @@ fn check_read_fails(level: Level, nodes: &[u64]) {
     write(&mut world, 1, table, Level::All).expect("all are up");
     let_run(&mut world, nodes);
     assert!(read(&mut world, 1, table, level).is_err());
-}
-
-#[test]
-fn a_node_of_an_older_version_is_refused() {
-    let (world, _) = world(12, ConflictPolicy::Latest, |_| {});
-    let address = std::net::SocketAddr::from(([127, 0, 0, 1], 7_000));
-    let own = world.core(node(1)).hello(address);
-    let older = PeerHello { node: node(2), version_min: 5, version_max: 5, ..own.clone() };
-    let refusal = judge(&own, &older, node(2)).expect_err("it cannot read the record");
-    assert!(refusal.contains("upgrade the older program"), "{refusal}");
-    assert!(judge(&own, &PeerHello { version_max: 6, ..older }, node(2)).is_ok());
 }

@@ -3,7 +3,7 @@
 
 use quoit_core::event::Event;
 use quoit_core::peer::{PeerHead, PeerMerge};
-use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
+use quoit_ring::{ConflictPolicy, Level, TableId};
 
 use crate::world::{
     POLICIES, Put, World, delete, merge_of, node, options, put, repair_seldom, values,
@@ -13,16 +13,9 @@ use crate::world::{
 const COLLECTED_MS: u64 = 45 * 60_000;
 
 /// A cluster in which the key "k" was deleted and its tombstone garbage-collected. Node 3 has just got an older copy
-/// of its disk, which still holds the value. The node `released` speaks the peer protocol of the last release.
-fn with_an_older_copy(
-    seed: u64,
-    policy: ConflictPolicy,
-    released: Option<NodeId>,
-) -> (World, TableId) {
+/// of its disk, which still holds the value.
+fn with_an_older_copy(seed: u64, policy: ConflictPolicy) -> (World, TableId) {
     let mut world = World::with(seed, 3, repair_seldom);
-    if let Some(id) = released {
-        world.set_peer_version(id, 5);
-    }
     world.form();
     let table = world.table("t", options(policy));
     let all = Put { level: Some(Level::All), ..put("k", "deleted") };
@@ -61,47 +54,32 @@ fn check_deleted(world: &mut World, table: TableId, what: &str) {
 fn a_deleted_value_does_not_return_with_an_older_copy_of_a_disk() {
     for policy in POLICIES {
         for seed in 0..3 {
-            let (mut world, table) = with_an_older_copy(seed, policy, None);
+            let (mut world, table) = with_an_older_copy(seed, policy);
             check_deleted(&mut world, table, &format!("{policy}, seed {seed}"));
             world.end();
         }
     }
 }
 
-#[test]
-#[ignore = "slow: .ci/deep scenarios"]
-fn a_deleted_value_does_not_return_while_one_node_runs_the_last_release() {
-    for policy in POLICIES {
-        for released in [1, 2, 3].map(node) {
-            let (mut world, table) = with_an_older_copy(7, policy, Some(released));
-            check_deleted(&mut world, table, &format!("{policy}, {released} is older"));
-            world.end();
-        }
-    }
-}
-
-/// A coordinator with an older peer protocol sends no floor with a rebuild. So the replica takes its old value for a live
-/// one.
+/// After a rebuild without a floor, the replica takes its old value for a live one.
 #[test]
 fn a_deleted_value_on_one_replica_is_ignored_if_another_has_a_higher_floor() {
     for policy in POLICIES {
-        for released in [None, Some(node(1)), Some(node(2))] {
-            let (mut world, table) = with_an_older_copy(8, policy, released);
-            world.run_until("node 3 has detected its loss", |world| {
-                world.core(node(3)).incarnation().is_some()
-            });
-            world.run_ms(100);
-            let head = PeerHead { deadline_ms: 10_000, ..world.peer_head(node(1), table, b"k") };
-            let rebuild = PeerMerge { rebuild: true, ..merge_of(head, "k", Default::default()) };
-            let (from, request) = (node(1), 99);
-            world.pass_event(node(3), Event::Peer { from, request, message: rebuild.into() });
-            world.run_ms(10);
-            let held = world.stored(node(3), table, "k").expect("the key is complete");
-            assert_eq!(held.versions().len(), 1, "the deleted value");
-            check_deleted(&mut world, table, &format!("{policy}, older: {released:?}"));
-            let held = world.stored(node(3), table, "k").expect("the key is complete");
-            assert_eq!(held.versions(), [], "it was repaired");
-            world.end();
-        }
+        let (mut world, table) = with_an_older_copy(8, policy);
+        world.run_until("node 3 has detected its loss", |world| {
+            world.core(node(3)).incarnation().is_some()
+        });
+        world.run_ms(100);
+        let head = PeerHead { deadline_ms: 10_000, ..world.peer_head(node(1), table, b"k") };
+        let rebuild = PeerMerge { rebuild: true, ..merge_of(head, "k", Default::default()) };
+        let (from, request) = (node(1), 99);
+        world.pass_event(node(3), Event::Peer { from, request, message: rebuild.into() });
+        world.run_ms(10);
+        let held = world.stored(node(3), table, "k").expect("the key is complete");
+        assert_eq!(held.versions().len(), 1, "the deleted value");
+        check_deleted(&mut world, table, &policy.to_string());
+        let held = world.stored(node(3), table, "k").expect("the key is complete");
+        assert_eq!(held.versions(), [], "it was repaired");
+        world.end();
     }
 }

@@ -2,7 +2,7 @@
 
 use quoit_core::peer::{Forward, PeerMessage};
 use quoit_core::{Effect, Event};
-use quoit_protocol::{Expiry, FailureCode, WriteId};
+use quoit_protocol::{FailureCode, WriteId};
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId, TableId};
 
 use crate::world::{Put, World, client_asks, options, put};
@@ -147,25 +147,5 @@ fn an_answer_from_a_node_that_was_not_asked_is_ignored() {
     world.pass_event(outside, Event::Peer { from: liar, request, message });
     world.run_ms(1);
     assert!(world.answer(77).is_none());
-    world.end();
-}
-
-#[test]
-fn only_nodes_that_know_the_expiry_of_a_write_are_forwarded_the_write() {
-    let (mut world, table, outside, primaries) = world(8, ConflictPolicy::Latest);
-    primaries.iter().for_each(|id| world.set_peer_version(*id, 5));
-    world.run_ms(1_000);
-    let put_expiring = |expiry| Put { expiry, ..put("k", "v") };
-    for expiry in [Expiry::Never, Expiry::AtMs(u64::MAX >> 16)] {
-        let failure = world.put(outside, table, put_expiring(expiry)).expect_err("all are older");
-        assert_eq!((failure.code, failure.unknown), (FailureCode::Protocol, false));
-    }
-    let with_ttl = Put { ttl_ms: Some(60_000), ..put("k", "v") };
-    world.put(outside, table, with_ttl).expect("all know times to live");
-    world.set_peer_version(primaries[2], 6);
-    world.run_ms(1_000);
-    world.put(outside, table, put_expiring(Expiry::Never)).expect("one knows it");
-    assert_eq!(world.core(primaries[2]).counters().forwards, 0);
-    assert_eq!(world.core(outside).counters().forwards, 2);
     world.end();
 }

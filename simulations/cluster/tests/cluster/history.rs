@@ -15,7 +15,7 @@ use quoit_ring::{ConflictPolicy, Epoch, TableId, WallTime};
 
 use crate::feeds::feed;
 use crate::transactions::Bank;
-use crate::world::{Put, World, delete, key, node, options, put};
+use crate::world::{Put, delete, key, node, options, put};
 
 fn history() -> TrackingChange {
     TrackingChange::EnableHistory {
@@ -353,18 +353,4 @@ fn a_restore_fails_if_its_history_has_ended_meanwhile() {
     assert!(matches!(bank.restore_of(table).state, RestoreState::Failed(_)));
     let failure = bank.world.get(node(1), table, "a").expect_err("the table lacks values");
     assert_eq!(failure.code, FailureCode::Invalid);
-}
-
-#[test]
-fn the_first_history_waits_for_the_upgrade_of_all_members() {
-    let mut bank = Bank::in_world(World::with(8, 3, |config| config.first_version = 0));
-    bank.world.set_peer_version(node(3), 7);
-    bank.world.reconnect(node(1), node(3));
-    bank.world.run_ms(1_000);
-    let ClientResponse::Failure(failure) =
-        bank.world.try_change_tables(node(1), track("t", history()))
-    else {
-        panic!("an older member cannot read the record")
-    };
-    assert!(failure.message.contains("n3 runs an older version"), "{failure:?}");
 }

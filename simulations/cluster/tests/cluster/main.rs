@@ -58,6 +58,7 @@ mod spans;
 mod storage;
 mod tenants;
 mod transactions;
+mod upgrade;
 mod waits;
 mod wider_tables;
 mod world;

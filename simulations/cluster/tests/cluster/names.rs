@@ -6,8 +6,8 @@ use quoit_core::CoreConfig;
 use quoit_core::enrolment::{EmptyNode, Enrolled, ResumeError, Resumption, Step, resume};
 use quoit_core::handshake::NamedMember;
 use quoit_core::peer::Decided;
+use quoit_protocol::ClientResponse;
 use quoit_protocol::members::{ChangeMembers, MembersChange};
-use quoit_protocol::{ClientResponse, FailureCode};
 use quoit_ring::layout::{Plan, Staged, plan};
 use quoit_ring::{
     Applicant, ClusterId, ClusterRecord, ConflictPolicy, Epoch, Naming, NodeId, RingKey, TableId,
@@ -226,25 +226,14 @@ fn two_clusters_with_one_secret_do_not_mix() {
 }
 
 #[test]
-fn a_host_name_enters_the_record_only_when_all_members_can_read_it() {
+fn a_new_host_name_enters_the_record() {
     let mut world = World::new(6, 3);
     world.form();
-    world.set_peer_version(node(3), 6);
     world.crash(node(1), false);
     world.set_configuration(|config: &mut CoreConfig| {
         config.names.set(config.node, Naming { name: None, host: "db1:7101".parse().ok() });
     });
     world.start(node(1));
-    world.run_ms(5_000);
-    assert_eq!(world.record(node(1)).extension, None);
-    let request = send(&mut world, node(1), claim_of(&empty("d")));
-    let answer = world.wait(request);
-    assert!(
-        matches!(&answer, ClientResponse::Failure(it) if it.code == FailureCode::Invalid),
-        "{answer:?}"
-    );
-
-    world.set_peer_version(node(3), 7);
     world.run_until("n3 knows the name", |world| {
         world.record(node(3)).names().host_of(node(1)).is_some()
     });

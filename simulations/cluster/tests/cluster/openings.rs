@@ -299,11 +299,10 @@ fn the_first_of_three_datacenters_gives_up_its_majority_of_the_voters() {
 }
 
 #[test]
-fn two_members_go_on_without_the_larger_datacenter_and_an_older_node_can_follow() {
+fn two_members_go_on_without_the_larger_datacenter() {
     let zones = ["west", "west", "west", "east", "east"];
     let (mut world, table) = world(22, &zones, ConflictPolicy::Latest);
     let keys = write_keys(&mut world, 1, table, 10, Level::All);
-    world.set_peer_version(node(5), 6);
     (1..=3).for_each(|id| world.wipe(node(id)));
     world.run_ms(10_000);
     recover_without(&mut world, &[1, 2, 3], &[4, 5]);
@@ -313,9 +312,6 @@ fn two_members_go_on_without_the_larger_datacenter_and_an_older_node_can_follow(
     for key in &keys {
         assert_eq!(read(&mut world, 4, table, key, Level::Quorum), ["v"]);
     }
-    assert_eq!(world.record(node(4)).members.len(), 3, "n5 would refuse a record with two");
-
-    world.set_peer_version(node(5), 7);
     world.run_until("the last lost member departs", |it| it.record(node(5)).members.len() == 2);
     world.put(node(5), table, at_level("k", Level::Quorum)).expect("both are up");
 }

@@ -176,7 +176,7 @@ fn the_tables_of_a_prefix_share_its_rate() {
 
 #[test]
 fn a_full_prefix_closes_its_new_tables_too_until_all_are_dropped() {
-    let mut world = World::new(1, 3);
+    let mut world = World::with(1, 3, |config| config.begins_upgraded = false);
     world.form();
     let create = |world: &mut World, name| world.table(name, options(ConflictPolicy::Latest));
     let first = create(&mut world, "games-a");
@@ -199,19 +199,4 @@ fn a_full_prefix_closes_its_new_tables_too_until_all_are_dropped() {
     }
     let last = create(&mut world, "games-c");
     world.put(node(2), last, put("k", "v")).expect("the prefix is empty");
-}
-
-#[test]
-fn quotas_and_volumes_wait_until_all_members_are_upgraded() {
-    let mut world = World::new(1, 3);
-    world.form();
-    let tenant = world.table("tenant", options(ConflictPolicy::Latest));
-    world.set_peer_version(node(3), 6);
-    world.run_ms(1_000);
-    for change in [change_of(tenant, &[RATE]), creation_of_volumes("disk")] {
-        let request = world.send(node(1), change);
-        assert!(
-            world.written(request).is_err_and(|it| it.message.contains("n3 runs an older version"))
-        );
-    }
 }

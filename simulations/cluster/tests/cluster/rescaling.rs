@@ -3,8 +3,8 @@
 mod growth;
 
 use quoit_core::CoreConfig;
+use quoit_protocol::TableChange;
 use quoit_protocol::members::MembersChange;
-use quoit_protocol::{ClientResponse, TableChange};
 use quoit_ring::layout::{Stage, Staged};
 use quoit_ring::{ConflictPolicy, HybridTime, Level, NodeId, TableId, TableOptions, VnodeIndex};
 use quoit_storage::digest::leaves_of;
@@ -343,15 +343,4 @@ fn each_datacenter_gets_its_own_number() {
     assert_eq!(world.record(node(1)).tables[0].replicas_text(), "east=1,west=3");
     check_stores(&mut world, table, &keys);
     world.end();
-}
-
-#[test]
-fn no_change_is_staged_beside_an_older_node() {
-    let (mut world, table) = World::with_table(9, 4, options(ConflictPolicy::Latest));
-    world.set_peer_version(node(3), 6);
-    world.run_ms(2_000);
-    let change = MembersChange::StageReplicas(table, 4.into());
-    let answer = world.try_change_members(node(1), change);
-    let ClientResponse::Failure(failure) = answer else { panic!("it was staged") };
-    assert!(failure.message.contains("n3 runs an older version"), "{failure:?}");
 }

@@ -237,7 +237,7 @@ fn promises_and_settled_time_stay_valid_under_other_versions_of_the_record() {
         let mut answers = world.answers_to_peer(node(1), ask, 100);
         answers.retain(|message| matches!(message, PeerMessage::Promised(_)));
         assert!(matches!(answers[..], [PeerMessage::Promised(Promised { result: Ok(()), .. })]));
-        let (vnodes, configurations) = (vec![vnode], Vec::new());
+        let (vnodes, configurations) = (vec![vnode], vec![record.configuration(vnode)]);
         let settle = Settle { epoch, time, until, vnodes, configurations };
         world.tell(node(2), node(1), settle);
         world.run_ms(100);
@@ -323,26 +323,27 @@ fn replicas_that_are_refilled_together_do_not_bring_deleted_data_back() {
 }
 
 #[test]
-fn settled_time_from_a_node_that_is_not_the_leader_closes_the_connection() {
+fn settled_time_that_is_invalid_or_not_from_the_leader_raises_no_floor() {
     let (mut world, _) = world(5, ConflictPolicy::Latest);
     let record = world.record(node(1)).clone();
     let led_by_2 = |vnode: &VnodeIndex| record.primaries(*vnode, 1).next() == Some(node(2));
     let (led, others): (Vec<_>, Vec<_>) = record.vnodes.all().partition(led_by_2);
     let until = HybridTime(u64::MAX / 2);
-    let settle = |vnodes| Settle {
+    let settle = |vnodes: Vec<VnodeIndex>| Settle {
         epoch: record.epoch,
         time: HybridTime::ZERO,
         until,
+        configurations: vec![record.configurations[0]; vnodes.len()],
         vnodes,
-        configurations: Vec::new(),
     };
-    for bad in [settle(others), settle(vec![VnodeIndex(8)]), settle(vec![led[0]; 5_000])] {
+    for bad in [settle(vec![VnodeIndex(8)]), settle(vec![led[0]; 5_000])] {
         world.tell(node(2), node(1), bad);
         world.run_ms(10);
         assert_eq!(std::mem::take(&mut world.disconnected).len(), 1);
     }
     // Time that the replica has not promised is not settled.
     world.tell(node(2), node(1), settle(led));
+    world.tell(node(2), node(1), settle(others));
     world.run_ms(100);
     world.put(node(1), TableId(1), put("k", "v")).expect("all are up");
     assert_eq!(world.read(node(1), TableId(1), "k"), ["v"]);

@@ -1,6 +1,5 @@
 //! Members with several shards: how a cluster gets them, and what a split keeps.
 
-use quoit_core::handshake::EXTENSION_SINCE;
 use quoit_protocol::ClientResponse;
 use quoit_protocol::members::MembersChange;
 use quoit_ring::{ConflictPolicy, Level, NodeId, ShardCount, TableId, TableOptions};
@@ -99,10 +98,6 @@ fn a_split_is_refused_with_the_reason() {
     world.crash(node(3), false);
     assert!(refusal(&mut world, 2).contains("n3 cannot be reached"));
     world.start(node(3));
-    world.set_peer_version(node(3), EXTENSION_SINCE - 1);
-    world.run_ms(2_000);
-    assert!(refusal(&mut world, 2).contains("n3"));
-    world.set_peer_version(node(3), EXTENSION_SINCE);
     world.run_ms(2_000);
     assert!(refusal(&mut world, 16).contains("at most 8 shards"));
     split(&mut world, 4);

@@ -101,13 +101,3 @@ fn a_replica_that_has_missed_a_key_does_not_hide_it_from_one_that_has_answered()
     world.run_ms(2_000);
     assert_eq!(world.export_spans(node(1), table, (Level::One, 9)).0, [key("missed")]);
 }
-
-#[test]
-fn replicas_of_an_earlier_release_are_read_virtual_node_by_virtual_node() {
-    let (mut world, table) = world(3, ConflictPolicy::Latest, 10);
-    for old in [2, 3].map(node) {
-        world.set_peer_version(old, 6);
-    }
-    let (keys, requests) = world.export_spans(node(1), table, QUORUM);
-    assert_eq!((keys.len(), requests), (10, 1_024_usize.div_ceil(65)));
-}

@@ -1,56 +1,15 @@
-//! What the nodes do for several tenants: shares of operations, and the versions that their rules need.
+//! What the nodes do for several tenants, such as shares of operations.
 
 use std::sync::Arc;
 
-use quoit_core::handshake::PEER_VERSION;
 use quoit_core::{ConnectionId, Event};
-use quoit_protocol::access::{AccessAction, AskAccess};
 use quoit_protocol::rights::{Grant, Rights, Role};
 use quoit_protocol::transaction::{Step, Transact, Work};
-use quoit_protocol::{ChangeTables, ClientRequest, ClientResponse, FailureCode, Key, TableChange};
+use quoit_protocol::{ChangeTables, ClientRequest, FailureCode, Key, TableChange};
 use quoit_ring::ConflictPolicy;
-use quoit_ring::access::AccessChange;
 use quoit_ring::tracking::TrackingChange;
 
 use crate::world::{World, named, node, options, put};
-
-/// Grants a role for these tables. Returns the message of a refusal.
-fn grant(world: &mut World, tables: &str) -> Result<(), String> {
-    let grant = Grant { role: Role::Admin, tables: vec![tables.to_owned()] };
-    let action = AccessAction::Change(Box::new(AccessChange::Grant {
-        name: "shop".to_owned(),
-        grant,
-        adds: false,
-    }));
-    match world.ask(node(1), AskAccess { action, deadline_ms: 5_000 }) {
-        ClientResponse::Failure(failure) => Err(failure.message),
-        _ => Ok(()),
-    }
-}
-
-fn new_cluster() -> World {
-    World::with(1, 3, |config| config.first_version = PEER_VERSION)
-}
-
-#[test]
-fn a_new_cluster_has_all_features_although_a_founder_has_never_run() {
-    let mut world = new_cluster();
-    world.crash(node(3), false);
-    world.run_ms(20_000);
-    assert_eq!(grant(&mut world, "shop-*"), Ok(()));
-}
-
-#[test]
-fn a_cluster_with_an_older_founder_waits_for_its_upgrade() {
-    let mut world = new_cluster();
-    world.set_peer_version(node(3), 7);
-    world.form();
-    assert!(grant(&mut world, "shop-*").unwrap_err().contains("n3 runs an older version"));
-    assert_eq!((grant(&mut world, "carts"), world.record(node(1)).version()), (Ok(()), 7));
-    world.set_peer_version(node(3), 8);
-    world.run_ms(1_000);
-    assert_eq!((grant(&mut world, "shop-*"), world.record(node(1)).version()), (Ok(()), 8));
-}
 
 #[test]
 fn a_refusal_does_not_name_the_table_of_another_tenant_whose_id_was_sent() {

@@ -48,7 +48,7 @@ pub struct World {
     /// Connections that were closed because of an invalid message: the node, its peer, and the reason.
     pub disconnected: Vec<(NodeId, NodeId, String)>,
     cluster: SimulatedCluster,
-    genesis: Genesis,
+    pub genesis: Genesis,
     /// Changes the configuration of each core at each start.
     configure: fn(&mut CoreConfig),
     /// All nodes, with the number of starts that each disk remembers. A real node has this number from gossip.

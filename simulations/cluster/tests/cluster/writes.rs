@@ -1,7 +1,7 @@
 //! Writes: their outcomes, write ids, wrong configuration numbers and dropped tables.
 
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Get, Seen, WriteId};
-use quoit_ring::{ConfigurationNumber, ConflictPolicy, Level, TableId};
+use quoit_ring::{ConflictPolicy, Level, TableId};
 
 use crate::world::{POLICIES, Put, World, key, node, options, put};
 
@@ -101,10 +101,6 @@ fn an_invalid_write_is_refused_and_not_done() {
     };
     let code = |failure: Failure| failure.code;
     let wrong = FailureCode::WrongConfiguration;
-    assert_eq!(
-        code(refused(&mut world, &|it| it.head.configuration = ConfigurationNumber(9))),
-        wrong
-    );
     assert_eq!(code(refused(&mut world, &|it| it.head.vnode.0 ^= 1)), wrong);
     assert_eq!(code(refused(&mut world, &|it| it.head.vnode.0 = 1 << 20)), wrong);
     let invalid = FailureCode::Invalid;

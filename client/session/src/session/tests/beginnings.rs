@@ -16,21 +16,16 @@ fn time(milliseconds: u64) -> Box<RecordAnswer> {
 
 #[test]
 fn a_change_after_a_pause_begins_at_the_later_time_of_two_primaries() {
-    for version in [6, PROTOCOL_VERSION] {
-        let mut world = World::connected(3);
-        world.set_version(version);
-        let asked = after_a_pause(&mut world);
-        assert_eq!(asked.len(), 3);
-        assert!(
-            asked.iter().all(|it| matches!(it.message, ClientRequest::AskTime(_)) == (version > 6))
-        );
-        assert_eq!(world.answer(&asked[0], time(90_000)), []);
-        assert_eq!(world.submit(change(KeyCondition::Present, None)).1, [], "it waits as well");
-        let effects = world.answer(&asked[2], time(70_000));
-        assert_eq!(effects.len(), 2);
-        for effect in effects {
-            assert_eq!(change_in(&sent(vec![effect])).id.begun, time(90_000).time);
-        }
+    let mut world = World::connected(3);
+    let asked = after_a_pause(&mut world);
+    assert_eq!(asked.len(), 3);
+    assert!(asked.iter().all(|it| matches!(it.message, ClientRequest::AskTime(_))));
+    assert_eq!(world.answer(&asked[0], time(90_000)), []);
+    assert_eq!(world.submit(change(KeyCondition::Present, None)).1, [], "it waits as well");
+    let effects = world.answer(&asked[2], time(70_000));
+    assert_eq!(effects.len(), 2);
+    for effect in effects {
+        assert_eq!(change_in(&sent(vec![effect])).id.begun, time(90_000).time);
     }
 }
 

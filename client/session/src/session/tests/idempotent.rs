@@ -8,13 +8,6 @@ fn write(expiry: Expiry) -> Request {
     Request::new(Write::new(REGISTERS, key(), value, context, expiry, true))
 }
 
-fn is_plain(sent: &Sent) -> bool {
-    matches!(
-        &sent.message,
-        ClientRequest::Write(Write { write_id: None, expiry: Expiry::Never, .. })
-    )
-}
-
 #[test]
 fn a_second_node_gets_an_idempotent_write_as_a_repeated_change() {
     for expiry in [Expiry::TableDefault, Expiry::AfterMs(5), Expiry::Never, Expiry::AtMs(5)] {
@@ -30,22 +23,4 @@ fn a_second_node_gets_an_idempotent_write_as_a_repeated_change() {
         assert_eq!(stated, expiry);
         assert_eq!(ended(world.answer(&second, changed(true)), id), Ok(Answer::Written(written())));
     }
-}
-
-#[test]
-fn older_nodes_get_a_write_with_an_exact_expiry_once() {
-    let mut world = World::connected(3);
-    world.set_version(6);
-    let (id, effects) = world.submit(write(Expiry::Never));
-    assert!(is_plain(&sent(effects)));
-    assert!(matches!(ended(world.next(), id), Err(OperationError::Unknown { .. })));
-}
-
-#[test]
-fn a_change_that_cannot_be_forwarded_to_older_nodes_becomes_a_plain_write() {
-    let mut world = World::connected(3);
-    let (id, effects) = world.submit(write(Expiry::Never));
-    let plain = sent(world.answer(&sent(effects), failure(FailureCode::Protocol, false)));
-    assert!(is_plain(&plain));
-    assert_eq!(ended(world.answer(&plain, written()), id), Ok(Answer::Written(written())));
 }

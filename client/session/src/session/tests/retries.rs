@@ -173,15 +173,3 @@ fn a_large_write_is_not_hedged_while_its_node_answers_others() {
     assert_ne!(sent(world.next()).link, first.link);
     assert_eq!(world.now, answered_at.plus_us(SECOND));
 }
-
-#[test]
-fn an_older_node_is_asked_for_the_whole_value() {
-    for version in [7, 8] {
-        let mut world = World::connected(3);
-        world.set_version(version);
-        let ClientRequest::Get(get) = get().message else { unreachable!() };
-        let (_, sent) =
-            world.send(Request::new(Box::new(quoit_protocol::GetPart { get, bytes: 0..1 })));
-        assert_eq!(matches!(sent.message, ClientRequest::Get(_)), version == 7);
-    }
-}

@@ -37,16 +37,11 @@ fn a_creation_that_has_found_no_majority_ends_as_not_done() {
 }
 
 #[test]
-fn a_record_that_the_session_has_is_not_sent_again_by_nodes_that_can_leave_it_out() {
+fn a_record_that_the_session_has_is_not_sent_again() {
     let mut world = World::connected(3);
     let absent = || Box::new(RecordAnswer { record: None, time: HybridTime::ZERO });
     let (id, asked) = world.send(Request::new(AskRecord {}));
     assert_eq!(asked.message, AskNewerRecord { have: Epoch(1) }.into());
     let outcome = ended(world.answer(&asked, absent()), id);
     assert_eq!(outcome, Ok(Answer::Record(Arc::new(record(1, 3)))));
-
-    world.set_version(7);
-    let (_, asked) = world.send(Request::new(AskRecord {}));
-    assert_eq!(asked.message, AskRecord {}.into());
-    assert_eq!(world.answer(&asked, absent()), [], "this node has no record, so another is asked");
 }

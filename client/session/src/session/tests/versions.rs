@@ -1,13 +1,12 @@
 //! Clusters in which some nodes run an older version: a request goes only to nodes that know it.
 
 use quoit_protocol::TableChange;
-use quoit_ring::{Level, TableAlteration};
 
 use super::*;
 
-fn alter() -> Request {
-    let alteration = TableAlteration { read_level: Some(Level::One), ..TableAlteration::default() };
-    Request::new(ChangeTables::new(TableChange::Alter { name: "t".into(), alteration }))
+/// A request that this release has added.
+fn new_request() -> Request {
+    Request::new(quoit_protocol::kept::AskKeptTables { since: Epoch(1) })
 }
 
 /// Lets node n of two answer the hello on link n, with this protocol version.
@@ -26,11 +25,11 @@ fn a_request_of_a_newer_protocol_version_waits_for_a_node_that_speaks_it() {
     let mut world = World::new();
     world.tick();
     open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    let (_, effects) = world.submit(alter());
+    let (_, effects) = world.submit(new_request());
     assert_eq!(effects, [], "node 1 would close the connection, and node 2 has not answered yet");
     let sent = sent(open_with(&mut world, 2, PROTOCOL_VERSION));
     assert_eq!(sent.link, LinkId(2));
-    assert!(matches!(sent.message, ClientRequest::ChangeTables(_)));
+    assert!(matches!(sent.message, ClientRequest::AskKeptTables(_)));
 }
 
 #[test]
@@ -39,7 +38,7 @@ fn a_request_that_no_node_knows_is_refused_and_not_sent() {
         let mut world = World::new();
         world.tick();
         open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-        let (id, effects) = world.submit(alter());
+        let (id, effects) = world.submit(new_request());
         assert_eq!(effects, []);
         let effects = match is_second_lost {
             true => world.lose(LinkId(2)),
@@ -55,26 +54,12 @@ fn a_request_that_no_node_knows_is_refused_and_not_sent() {
 }
 
 #[test]
-fn a_change_passes_over_a_coordinator_that_does_not_know_it() {
-    // One of the two is the preferred coordinator of the key.
-    for older in [1, 2] {
-        let mut world = World::new();
-        world.tick();
-        for node in [1, 2] {
-            let version = if node == older { PROTOCOL_VERSION_MIN } else { PROTOCOL_VERSION };
-            open_with(&mut world, node, version);
-        }
-        let (_, effects) = world.submit(change(KeyCondition::Absent, None));
-        assert_eq!(sent(effects).link, LinkId(3 - older));
-    }
-}
-
-#[test]
 fn a_request_that_its_only_node_does_not_know_fails_and_names_the_node() {
     let mut world = World::new();
     world.tick();
     open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    let request = Request::to(Some(NodeId(1)), quoit_protocol::members::AskMembers {});
+    let request =
+        Request::to(Some(NodeId(1)), quoit_protocol::kept::AskKeptTables { since: Epoch(1) });
     let (id, effects) = world.submit(request);
     let Err(OperationError::Refused { failure, .. }) = ended(effects, id) else {
         panic!("it was not refused")
@@ -92,38 +77,6 @@ fn requests_that_old_nodes_know_are_sent_to_them() {
     for request in [get(), drop] {
         assert_eq!(sent(world.submit(request).1).link, LinkId(1));
     }
-}
-
-#[test]
-fn old_nodes_get_the_time_to_live_of_a_write_in_the_field_that_they_know() {
-    let mut world = World::new();
-    world.tick();
-    open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    for (expiry, ttl_ms) in [(Expiry::TableDefault, None), (Expiry::AfterMs(9), Some(9))] {
-        let sent = sent(world.submit(put_expiring(expiry, false)).1);
-        let ClientRequest::Write(write) = sent.message else { panic!("no write") };
-        assert_eq!((write.ttl_ms, write.expiry), (ttl_ms, Expiry::TableDefault));
-    }
-}
-
-#[test]
-fn a_write_that_states_another_expiry_waits_for_a_node_that_knows_the_field() {
-    let mut world = World::new();
-    world.tick();
-    open_with(&mut world, 1, PROTOCOL_VERSION_MIN);
-    let expiries = [Expiry::Never, Expiry::AtMs(9)];
-    for expiry in expiries {
-        let (_, effects) = world.submit(put_expiring(expiry, false));
-        assert_eq!(effects, [], "node 1 cannot decode it, and node 2 has not answered yet");
-    }
-    let effects = open_with(&mut world, 2, PROTOCOL_VERSION);
-    let stated = effects.into_iter().filter_map(|effect| match effect {
-        Effect::Send { link: LinkId(2), message: ClientRequest::Write(write), .. } => {
-            Some((write.ttl_ms, write.expiry))
-        }
-        _ => None,
-    });
-    assert_eq!(stated.collect::<Vec<_>>(), expiries.map(|expiry| (None, expiry)));
 }
 
 #[test]

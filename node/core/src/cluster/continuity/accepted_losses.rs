@@ -58,7 +58,7 @@ fn moving(record: &ClusterRecord, own: NodeId) -> BTreeSet<VnodeIndex> {
 }
 
 fn dead_owners(record: &ClusterRecord, vnode: VnodeIndex) -> impl Iterator<Item = NodeId> {
-    let dead = record.layout.iter().flat_map(|layout| &layout.dead).copied();
+    let dead = record.layout().dead.iter().copied();
     dead.filter(move |node| record.has_seat(*node, vnode))
 }
 

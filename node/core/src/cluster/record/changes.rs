@@ -12,11 +12,6 @@
 //! - After its deadline, no change is proposed.
 //!
 //! For changes of the members and the access rules, see [`OperatorChange`]. The module `queue` chooses the changes of each version.
-//!
-//! **Nodes of older versions** accept a record with an altered table, and use its options for each request. But they
-//! drop the field that says that a table was altered. If an older node proposes the next record, or if a proposer
-//! takes over a record from an older node's vote, this field is lost. Programs that create the table with its
-//! original options are then refused until the table is altered again.
 
 mod queue;
 
@@ -427,7 +422,6 @@ impl<O> PendingChange<O> {
         &self,
         current: &ClusterRecord,
         record: &ClusterRecord,
-        may_keep_quotas: bool,
     ) -> Result<Option<ClusterRecord>, ChangeResult> {
         let mut next = record.clone();
         next.epoch = Epoch(current.epoch.0 + 1);
@@ -479,8 +473,6 @@ impl<O> PendingChange<O> {
                 if next.tables[at] == record.tables[at] {
                     return Err(ChangeResult::Done);
                 }
-                // Older nodes would drop the quota from the records that they pass on.
-                next.extension.get_or_insert_default();
             }
             Meaning::Drop { table, name, is_exact, time } => {
                 let found = record.table_by_id(*table).filter(|it| time.is_none() || !it.is_kept());
@@ -496,7 +488,7 @@ impl<O> PendingChange<O> {
                 if doomed.role_name() != name || doomed.is_hidden() {
                     return Err(ChangeResult::UnknownTable);
                 }
-                if may_keep_quotas && !doomed.is_kept() {
+                if !doomed.is_kept() {
                     next.keep_quota(doomed);
                 }
                 next = match time {
@@ -520,9 +512,7 @@ impl<O> PendingChange<O> {
         }
         next.check_codes().map_err(|error| ChangeResult::Invalid(error.to_string()))?;
         next.check_orders().map_err(|error| ChangeResult::Invalid(error.to_string()))?;
-        if let Some(layout) = &mut next.layout {
-            layout.roster = next.epoch;
-        }
+        next.layout_mut().roster = next.epoch;
         Ok(Some(next))
     }
 

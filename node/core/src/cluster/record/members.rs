@@ -178,12 +178,12 @@ fn apply_instead(record: &ClusterRecord, plan: &Plan) -> Result<ClusterRecord, R
         return Err(Rejected::OutdatedPlan("one of its joins is not staged any more"));
     }
     let mut restaged = record.clone();
-    restaged.layout.iter_mut().for_each(|layout| layout.staged.clear());
+    restaged.layout_mut().staged.clear();
     if !plan.staged.is_empty() {
         restaged = apply(&restaged, &Change::Stage(plan.staged.clone()))?;
     }
     // Both steps are one version.
     restaged.epoch = record.epoch;
-    restaged.layout.iter_mut().for_each(|layout| layout.roster = layout.roster.min(record.epoch));
+    restaged.layout_mut().roster = restaged.layout().roster.min(record.epoch);
     apply(&restaged, &Change::Apply(plan.clone()))
 }

@@ -74,9 +74,7 @@ pub struct AskRecord {
     pub have: Epoch,
 }
 
-/// The answer to a [`Ping`](crate::messages::peer::Ping) from a node that is no member by the answering node's record. Only if
-/// that record has a [layout](quoit_ring::layout): before that, connections of such nodes are refused. Since peer
-/// protocol 6.
+/// The answer to a [`Ping`](crate::messages::peer::Ping) from a node that is no member by the answering node's record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotMember {
     /// Version of the answering node's record. If it is lower than the receiver's, the receiver sends its own record

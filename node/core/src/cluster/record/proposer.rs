@@ -55,10 +55,6 @@ impl<O: Clone> RecordConsensus<O> {
             self.propose_at = Some(now.plus_ms(5));
             return;
         }
-        let Some(version) = self.first_version else {
-            self.propose_at = Some(now.plus_ms(20 + self.random.below(BACK_OFF_MS)));
-            return;
-        };
         let ring_key = RingKey(self.random.draw(), self.random.draw());
         let genesis = &self.genesis;
         let record = assignment::initial_record(
@@ -70,13 +66,13 @@ impl<O: Clone> RecordConsensus<O> {
         );
         match record.and_then(|record| separated(record, genesis.replication)) {
             Ok(mut record) => {
-                // The handshake has shown that the other members have the same names, so they can read them.
-                if !self.names.is_empty() {
-                    record.names_mut().clone_from(&self.names);
+                let (shards, is_upgraded) = self.first;
+                record.names_mut().clone_from(&self.names);
+                record.begin_with_shards(shards);
+                if is_upgraded {
+                    record.upgrade();
                 }
-                record.begin_with_shards(self.first_shards);
-                record.require_version(version);
-                self.propose(Some(record), now, effects);
+                self.propose(Some(record.reshaped()), now, effects);
             }
             Err(error) => effects.push(Effect::Note(format!(
                 "no first record can be made from the initial members: {error}"
@@ -231,12 +227,7 @@ impl<O: Clone> RecordConsensus<O> {
     /// finish.
     fn finishing_rank(&self) -> Option<u64> {
         let current = self.current.as_deref()?;
-        // Before the first change of members, an undecided version can wait for the next proposal of any node. The first
-        // change itself cannot: nodes judge the next command by the record that they follow, and may refuse it.
-        // Nor can access rules: they must not come into force days after their request.
-        let is_urgent =
-            |record: &ClusterRecord| record.layout.is_some() || record.extension.is_some();
-        let (_, accepted) = self.accepted().filter(|(_, record)| is_urgent(record))?;
+        let (_, accepted) = self.accepted()?;
         let is_next = accepted.epoch.0 == current.epoch.0 + 1;
         let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
         (is_next && self.shard.is_first() && self.is_named()).then_some(rank as u64)
@@ -265,7 +256,7 @@ impl<O> RecordConsensus<O> {
     }
 
     /// The next record, with this node's incarnation and address and the changes that the node wants, if the record in
-    /// force lacks any of them. `None` before the node's start is confirmed: until then its disk may be an old copy,
+    /// force lacks any of them, or was not decided in shape. `None` before the node's start is confirmed: until then its disk may be an old copy,
     /// with an outdated address.
     pub(super) fn record_with_own_changes(&self) -> Option<ClusterRecord> {
         let record = self.current.as_deref().filter(|_| self.may_want())?;
@@ -276,7 +267,8 @@ impl<O> RecordConsensus<O> {
         let mut renewed: Vec<_> = others.chain(self.votes_as.map(|it| (self.shard, it))).collect();
         renewed.retain(|(shard, it)| *it > record.incarnation_of(self.node, *shard));
         let naming = self.own_naming(record);
-        if renewed.is_empty() && address == record.members[at].address && naming.is_none() {
+        let is_described = address == record.members[at].address && naming.is_none();
+        if renewed.is_empty() && is_described && self.outdated.is_none() {
             return apply_valid(record, &self.own_changes);
         }
         let mut next = record.clone();
@@ -293,14 +285,13 @@ impl<O> RecordConsensus<O> {
         })
     }
 
-    /// The name and the host name of the configuration, if the record has others and may get these.
+    /// The name and the host name of the configuration, if the record has others.
     fn own_naming(&self, record: &ClusterRecord) -> Option<Naming> {
         let recorded = record.names();
         let (name, host) = (recorded.name_of(self.node), recorded.host_of(self.node));
         // A member keeps its name for good, and never takes that of another node.
         let new_name = self.names.name_of(self.node).filter(|it| recorded.id_of(it).is_none());
         let own = (name.or(new_name), self.names.host_of(self.node));
-        let is_due = own != (name, host) && (self.may_extend || record.extension.is_some());
-        is_due.then(|| Naming { name: own.0.cloned(), host: own.1.cloned() })
+        (own != (name, host)).then(|| Naming { name: own.0.cloned(), host: own.1.cloned() })
     }
 }

@@ -37,11 +37,14 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// Whether this node has followed versions that are lost, because a recovered record continues without them.
     pub(super) fn has_followed_lost_versions(&self, record: &ClusterRecord) -> bool {
-        let (Some(layout), Some(newest)) = (&record.layout, self.newest()) else { return false };
-        let is_known =
-            |epoch| newest.layout.as_ref().is_some_and(|layout| layout.recovered.contains(epoch));
+        let Some(newest) = self.newest() else { return false };
+        let is_known = |epoch| newest.layout().recovered.contains(epoch);
         // All entries count, not only the last: the cluster may have recovered twice while this node was away.
-        layout.recovered.iter().any(|continued| newest.epoch > *continued && !is_known(continued))
+        record
+            .layout()
+            .recovered
+            .iter()
+            .any(|continued| newest.epoch > *continued && !is_known(continued))
     }
 
     /// Lets a record wait until the store has begun a new era.
@@ -112,22 +115,17 @@ impl<O: Clone> RecordConsensus<O> {
                 self.node
             ));
         }
-        // An older program gets the record without its extension, and would undo all revocations and lose all schemas.
-        let lacks_rules = |newest: &ClusterRecord| {
+        // A client gets the record without the parts that it may not see or cannot decode. The recovery would lose them.
+        let lacks_parts = |newest: &ClusterRecord| {
             record.version() < newest.version()
-                && (record.extension.is_none()
-                    || newest.version() >= quoit_ring::PREFIX_QUOTAS_SINCE
-                    || newest.access().is_for_tenants()
-                    || newest.extension.as_ref().is_some_and(|it| !it.quotas.is_empty()))
+                || (record.extension.is_none() && newest.extension.is_some())
         };
-        if self.newest().is_some_and(lacks_rules) {
-            let reason = "the record lacks the cluster's access rules and schemas, or its feeds and indexes: run quoit recover with the version of the nodes";
+        if self.adopting.back().or(self.decided().map(|it| &**it)).is_some_and(lacks_parts) {
+            let reason = "the record lacks the cluster's access rules or other parts: run quoit recover with the version of the nodes";
             return Err(reason.to_owned());
         }
-        let last = record.layout.as_ref().and_then(|layout| layout.recovered.last());
-        let known = self.newest().and_then(|newest| newest.layout.as_ref());
-        let is_new =
-            last.is_some_and(|last| known.is_none_or(|layout| !layout.recovered.contains(last)));
+        let is_known = |last| self.newest().is_some_and(|it| it.layout().recovered.contains(last));
+        let is_new = record.layout().recovered.last().is_some_and(|last| !is_known(last));
         if !is_new || self.newest().is_some_and(|newest| newest.epoch >= record.epoch) {
             return Err(
                 "this node follows the same or a later record: run quoit recover again if it is still needed"

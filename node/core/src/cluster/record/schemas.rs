@@ -51,15 +51,13 @@ pub(super) fn with_schema(
     Ok(Table { schema: Some(Arc::new(schema)), ..table.clone() })
 }
 
-/// Checks the schemas of a record in which one of them is new, and keeps older programs from following this record.
+/// Checks the schemas of a record in which one of them is new.
 pub(super) fn admit(next: &mut ClusterRecord) -> Result<(), ChangeResult> {
     let schemas = next.tables.iter().filter_map(|table| table.schema.as_deref());
     if schemas.map(TableSchema::size_bytes).sum::<usize>() > TableSchema::ALL_BYTES_MAX {
         return Err(refusal(SchemaRefusal::Full));
     }
-    // Older nodes would drop the schema from the records that they pass on.
-    next.extension.get_or_insert_default();
-    if next.version() < TableSchema::ENDED_ATTRIBUTES_SINCE {
+    if !next.is_upgraded() {
         next.tables.iter_mut().for_each(Table::forget_ended_attributes);
     }
     Ok(())

@@ -36,8 +36,9 @@ impl RecordState {
     ) -> Result<bool, CommitError> {
         writer.keep_only(shard)?;
         let count = writer.vnode_count();
-        // Before the first change of members, a node counts as an owner of all.
-        let record = self.record.as_ref().filter(|record| record.layout.is_some());
+        let record = self.record.clone().map(ClusterRecord::reshaped);
+        let record = record.as_ref();
+        // Without a record, a node counts as an owner of all.
         let is_owner =
             |vnode| shard.has(vnode, count) && record.is_none_or(|it| it.has_seat(node, vnode));
         let learned: BTreeMap<_, _> =

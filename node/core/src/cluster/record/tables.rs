@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quoit_protocol::schema::SchemaRefusal;
 use quoit_ring::TableKind;
-use quoit_ring::growth::{GROWTH_SINCE, REPLICAS_DEFAULT, REPLICAS_UNCHOSEN, ReplicaChoice};
+use quoit_ring::growth::{REPLICAS_DEFAULT, REPLICAS_UNCHOSEN, ReplicaChoice};
 use quoit_ring::layout::{widen, widen_for_code};
 use quoit_ring::{
     Bucket, ClusterRecord, Code, CodeError, ConflictPolicy, Level, REPLICAS_MAX, TABLES_MAX, Table,
@@ -90,14 +90,10 @@ impl NewTable {
         let (id, placement) = (table.id, table.placement());
         record.table_id_next = TableId(table.with_hidden_tables().max().unwrap_or(id).0 + 1);
         if table.replica_choice != ReplicaChoice::Unknown {
-            record.require_version(GROWTH_SINCE);
+            record.upgrade();
         }
         record.take_name(&self.name);
         record.tables.push(table);
-        if self.is_ordered || self.has_volumes {
-            // Older nodes would drop the mark from the records that they pass on.
-            record.extension.get_or_insert_default();
-        }
         if self.schema.is_some() {
             schemas::admit(&mut record)?;
         }
@@ -153,8 +149,7 @@ impl NewTable {
 
 /// Number of members that are not to leave. The others get no replicas of a new table.
 fn staying_count(record: &ClusterRecord) -> usize {
-    let leaving = record.layout.as_ref().map_or(0, |it| it.leaving.len() + it.dead.len());
-    record.members.len() - leaving
+    record.members.len() - record.layout().leaving.len() - record.layout().dead.len()
 }
 
 /// Returns the table to create. `datacenters` are the numbers of replicas that the request names, if it does.
@@ -169,7 +164,7 @@ fn new_table(
         if options.replication == REPLICAS_UNCHOSEN {
             table.options.replication = record.default_replicas();
             table.replica_choice = ReplicaChoice::Nobody;
-        } else if options.replication < REPLICAS_DEFAULT && record.version() >= GROWTH_SINCE {
+        } else if options.replication < REPLICAS_DEFAULT && record.is_upgraded() {
             table.replica_choice = ReplicaChoice::User;
         }
         return Ok(table);
@@ -183,7 +178,7 @@ fn new_table(
             .ok_or_else(|| ChangeResult::Invalid(TOO_MANY_PLACEMENTS.to_owned()))?,
     };
     table.datacenters = datacenters;
-    if most < REPLICAS_DEFAULT && record.version() >= GROWTH_SINCE {
+    if most < REPLICAS_DEFAULT && record.is_upgraded() {
         table.replica_choice = ReplicaChoice::User;
     }
     Ok(table)

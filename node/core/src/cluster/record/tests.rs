@@ -62,6 +62,7 @@ fn record(ring_key: u64) -> ClusterRecord {
         genesis.members,
     )
     .expect("three members")
+    .reshaped()
 }
 
 fn ballot(round: u64, node: u64) -> crate::messages::peer::Ballot {

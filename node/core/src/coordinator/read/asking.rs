@@ -4,7 +4,6 @@ use bytes::Bytes;
 use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 
 use super::{Phase, READ_SLOT, ReadOperation};
-use crate::coordinator::abridged::least_detail;
 use crate::messages::peer::Detail;
 use crate::turn::Turn;
 
@@ -22,11 +21,7 @@ impl ReadOperation {
         for _ in 1..self.tally.required() {
             let Some(node) = self.tally.most_helpful(self.unasked(turn)) else { return };
             let may_differ = self.is_rebuild() || self.tally.is_fallback(node);
-            self.ask_for(
-                node,
-                if may_differ { Detail::Set } else { least_detail(node, turn.cluster) },
-                turn,
-            );
+            self.ask_for(node, if may_differ { Detail::Set } else { Detail::Abridged }, turn);
         }
     }
 

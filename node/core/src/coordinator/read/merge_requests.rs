@@ -9,7 +9,7 @@ use super::super::portion::{Message, SplitMerge};
 use super::{
     BACKGROUND_REPAIR_MS, MERGE_MESSAGE_MS, Phase, ROUND_SLOTS, ReadOperation, WRITE_BACK_SLOT,
 };
-use crate::coordinator::floors::under_floor;
+use crate::coordinator::floors::stated;
 use crate::messages::peer::{PeerMerge, wire_values};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
@@ -60,10 +60,7 @@ impl ReadOperation {
         let values = wire_values(values);
         let floor = self.floors.greatest(self.sources.iter().copied());
         // Only the last message has the set, and with it the floor.
-        let (set, floor) = match set.is_empty() && !values.is_empty() {
-            true => (set, None),
-            false => under_floor(node, set, floor, turn.cluster),
-        };
+        let floor = stated(floor).filter(|_| !set.is_empty() || values.is_empty());
         let (key, stands_in_for) = (self.key.clone(), None);
         let merge = PeerMerge { head, key, set, rebuild, values, stands_in_for, floor };
         let request = self.id.request(self.slot(self.write_back_slot(), node));

@@ -79,7 +79,7 @@ impl ReadOperation {
         }
         match read {
             Ok(set) => {
-                self.floors.note_again(node, floor);
+                self.floors.note(node, floor);
                 self.tally.count(node);
                 let brings_more = set.1.iter().any(|(time, actor, _)| {
                     !self.has_value(Dot { time: *time, actor: Actor(*actor) })

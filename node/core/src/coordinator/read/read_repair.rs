@@ -129,7 +129,6 @@ impl ReadOperation {
         match merged {
             // The replica's floor says that a part of the set was deleted, so the replica does not hold the set.
             Err(Refusal::Older(time)) if is_refused_by_floor(self.policy, time) => {
-                self.floors.note_refusal(node, time, turn);
                 return self.read_again(node, turn, floors);
             }
             // `Older` without a floor: the replica of a `latest` table holds a later write. A later read that

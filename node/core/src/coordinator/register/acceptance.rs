@@ -188,7 +188,7 @@ impl RegisterOperation {
             doubts_expiries_after: table.and_then(|it| it.schema.as_ref()?.doubts_expiries_after()),
             is_in_force: &|epoch| epoch == self.epoch && rules::lease_ended(turn).is_none(),
             bookkeeping: tracked.map_or(Bookkeeping::None, |(record, table)| {
-                Bookkeeping::of(record, table, &self.key.sort, turn.cluster)
+                Bookkeeping::of(record, table, &self.key.sort)
             }),
             is_restoring: table.is_some_and(|it| it.running_restore().is_some()),
             floor: self.greatest_floor(),

@@ -3,7 +3,6 @@
 //! The promises do all the work. They store the **fence** of a repetition, name the fences that end earlier attempts, and bring the
 //! **receipts** that tell whether one of these has made the call.
 
-use quoit_protocol::edit::ATTEMPTS_SINCE;
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::version::{ChangeFate, ChangeName, Dot, SiblingSet};
@@ -41,12 +40,11 @@ pub(super) enum Proof {
 
 impl RegisterOperation {
     /// What a replica is asked about the calls of this round.
-    pub(super) fn asked_calls(&self, node: NodeId, turn: &Turn<'_>) -> Vec<AskedCall> {
+    pub(super) fn asked_calls(&self) -> Vec<AskedCall> {
         let asked = |waiting: &WaitingRequest| {
             let (call, attempt) = waiting.call()?;
             let fence = attempt.needs_fence.then_some(attempt.number);
-            let asked = AskedCall { call: call.0, fence, wants_receipts: waiting.may_be_done() };
-            turn.cluster.understands(node, ATTEMPTS_SINCE).then_some(asked)
+            Some(AskedCall { call: call.0, fence, wants_receipts: waiting.may_be_done() })
         };
         self.requests.iter().filter_map(asked).collect()
     }

@@ -16,7 +16,6 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::agreement::agreed;
 use super::{RegisterOperation, Step};
-use crate::coordinator::abridged::least_detail;
 use crate::coordinator::{reading_order, too_few_answers};
 use crate::messages::operation::Progress;
 use crate::messages::peer::{Detail, PeerPromise, Refusal, WireSet, out_of_line_values};
@@ -82,7 +81,7 @@ impl RegisterOperation {
             let detail = if self.wants_values || (needs_value && node == turn.own()) {
                 Detail::Values
             } else if may_abridge {
-                least_detail(node, turn.cluster)
+                Detail::Abridged
             } else {
                 Detail::Set
             };
@@ -93,7 +92,7 @@ impl RegisterOperation {
                 key: self.key.clone(),
                 ballot: (self.ballot.time, self.ballot.actor.0),
                 detail,
-                calls: self.asked_calls(node, turn),
+                calls: self.asked_calls(),
             };
             turn.ask(node, self.id.request(self.slot(node)), ReplicaRequest::Promise(promise));
         }

@@ -7,7 +7,7 @@ use super::{RegisterOperation, RegisterRequest, RegisterTask, Upkeep};
 use crate::feed::outbox::{events_of, first_events};
 use crate::messages::lane::LaneId;
 use crate::messages::tasks::{LaneEvent, Offer, TaskDone};
-use crate::messages::transactions::{EXPIRY_SINCE, Finding};
+use crate::messages::transactions::Finding;
 use crate::shard::back_pressure::BackPressure;
 use crate::turn::Turn;
 
@@ -65,7 +65,7 @@ impl RegisterOperation {
             Some(Finding::Expiry(_)) | None => {}
         }
         let expires = request.at.and(outcome.value.as_ref()).and_then(|value| value.expires);
-        if let Some(expires) = expires.filter(|_| turn.cluster.has_none_before(EXPIRY_SINCE)) {
+        if let Some(expires) = expires.filter(|_| !turn.cluster.has_previous_release()) {
             outcome.finding = Some(Box::new(Finding::Expiry(expires)));
         }
         let events = match request.task {

@@ -3,8 +3,6 @@
 use quoit_ring::NodeId;
 
 use super::{ROUND_SLOTS, ScanOperation};
-use crate::coordinator::abridged::least_detail;
-use crate::coordinator::floors::understands_floors;
 use crate::messages::peer::{Detail, PeerPage};
 use crate::replica::ReplicaRequest;
 use crate::turn::Turn;
@@ -16,8 +14,7 @@ impl ScanOperation {
         let may_abridge = !self.wants_all_values && self.parts.folders.is_none();
         for _ in 1..self.parts.tally.required() {
             let Some(node) = self.next_replica(turn) else { return };
-            let detail =
-                if may_abridge { least_detail(node, turn.cluster) } else { self.whole_detail() };
+            let detail = if may_abridge { Detail::Abridged } else { self.whole_detail() };
             self.ask(node, detail, turn);
         }
     }
@@ -55,8 +52,8 @@ impl ScanOperation {
             to: self.parts.to.clone(),
             rows_max: self.stretch_rows,
             detail,
-            takes_floor: understands_floors(node, turn.cluster),
-            folders: self.folders_for(node, turn),
+            takes_floor: true,
+            folders: self.parts.folders.clone(),
         };
         self.parts.tally.ask(node);
         let slot = self.round * ROUND_SLOTS + u16::try_from(slot).expect("N has 8 bits");

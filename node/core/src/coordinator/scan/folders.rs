@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quoit_protocol::{Item, PARTS_SINCE, Page, Sibling, value_checksum};
+use quoit_protocol::{Item, Page, Sibling, value_checksum};
 use quoit_ring::{HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
@@ -17,12 +17,6 @@ use crate::messages::parts::{WireRow, client_key};
 use crate::turn::Turn;
 
 impl ScanOperation {
-    /// An older replica sends all keys.
-    pub(super) fn folders_for(&self, node: NodeId, turn: &Turn<'_>) -> Option<(usize, Bytes)> {
-        let skips = || node == turn.own() || turn.cluster.liveness.speaks(node, PARTS_SINCE);
-        self.parts.folders.clone().filter(|_| skips())
-    }
-
     pub(super) fn answer_folders(
         &self,
         pages: &[(NodeId, Vec<WireRow>, bool)],

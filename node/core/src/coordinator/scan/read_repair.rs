@@ -8,7 +8,7 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
 use super::{ScanOperation, WRITE_BACK_SLOT};
-use crate::coordinator::floors::under_floor;
+use crate::coordinator::floors::stated;
 use crate::coordinator::is_of_other_record;
 use crate::messages::operation::Progress;
 use crate::messages::parts::client_key;
@@ -54,15 +54,14 @@ impl ScanOperation {
         let lacks = |value: &&OutOfLineValue| {
             held.set.holds(value.dot) && has.is_none_or(|has| !has.holds(value.dot))
         };
-        let (set, floor) = under_floor(node, held.encoded.clone(), self.floor, turn.cluster);
         let merge = PeerMerge {
             head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
             key: client_key(&held.key),
-            set,
+            set: held.encoded.clone(),
             rebuild: false,
             values: wire_values(held.values.iter().filter(|value| lacks(value)).cloned()),
             stands_in_for: None,
-            floor,
+            floor: stated(self.floor),
         };
         turn.ask(node, self.parts.id.request(slot), ReplicaRequest::Merge(merge));
     }
@@ -117,8 +116,7 @@ impl ScanOperation {
             Err(Refusal::Older(time)) if !is_refused_by_floor(self.parts.policy, *time) => {
                 self.merged[row].holders.push(node);
             }
-            Err(Refusal::Older(time)) if self.may_begin_round() => {
-                self.floors.note_refusal(node, *time, turn);
+            Err(Refusal::Older(_)) if self.may_begin_round() => {
                 return self.begin_round_with(node, turn);
             }
             Err(refusal) => {

@@ -15,7 +15,7 @@ use crate::admission::settled_tally;
 use crate::cluster::quorum::Tally;
 use crate::event::Fence;
 use crate::messages::operation::Routing;
-use crate::messages::spans::{EMPTY_VNODES_SINCE, PeerEmptyVnodes};
+use crate::messages::spans::PeerEmptyVnodes;
 use crate::replica::ReplicaRequest;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -39,13 +39,12 @@ impl Search {
         let record = cluster.consensus.current()?;
         let table = record.table_by_id(parts.index.unwrap_or(head.table))?;
         let routing_of = |vnode| Routing::new(record, table, VnodeIndex(vnode));
-        let can_ask = |node: NodeId| {
-            cluster.is_reachable(node) && cluster.understands(node, EMPTY_VNODES_SINCE)
-        };
         let (mut asked, mut patience_ms) = (BTreeSet::new(), 0);
         let tally_of = |vnode| {
             let mut tally = settled_tally(routing_of(vnode), head.level, cluster)?;
-            let helps = |node: &NodeId| can_ask(*node) && tally.most_helpful(once(*node)).is_some();
+            let helps = |node: &NodeId| {
+                cluster.is_reachable(*node) && tally.most_helpful(once(*node)).is_some()
+            };
             let helpers: Vec<NodeId> = tally.primaries().filter(helps).collect();
             helpers.iter().for_each(|node| tally.ask(*node));
             asked.extend(helpers);

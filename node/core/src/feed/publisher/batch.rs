@@ -4,7 +4,6 @@ use quoit_ring::tracking::{Feed, History, Tracking};
 use quoit_ring::{HybridTime, WallTime};
 
 use super::parking::Parked;
-use crate::messages::handshake::RULES_SINCE;
 use crate::messages::history::HistoryHead;
 use crate::messages::lane::{BATCH_EVENTS_MAX, Cut, LaneState, PARTITION_EVENTS};
 use crate::messages::tasks::LaneEvent;
@@ -131,17 +130,15 @@ fn last_replacement<'a>(events: impl Iterator<Item = &'a LaneEvent>) -> Option<W
 /// expire in their order, unless a cut says otherwise.
 fn set_expiry(state: &mut LaneState, feed: &Feed, first: u64, turn: &Turn<'_>) {
     let now = corrected_time(turn);
-    // A node of an earlier release could not decode the state.
-    let may_cut = turn.cluster.have_all_spoken(RULES_SINCE);
     // The voters may have chosen a longer retention. If they have not, the first batch under the lease makes a cut.
-    let is_cut_off = may_cut && rules::lease_ended(turn).is_some() && !rules::is_catching_up(turn);
+    let is_cut_off = rules::lease_ended(turn).is_some() && !rules::is_catching_up(turn);
     let expires = now.plus_ms(if is_cut_off { Feed::RETENTION_MS_MAX } else { feed.retention_ms });
     // Of the cuts that have passed, only the latest one matters.
     if let Some(&passed) = state.cuts.iter().rfind(|cut| cut.feed == feed.id && cut.expires <= now)
     {
         state.cuts.retain(|cut| cut.feed != feed.id || cut.first >= passed.first);
     }
-    if state.expires > expires.plus_ms(OVERTIME_MS_MAX) && state.cuts.len() < CUTS_MAX && may_cut {
+    if state.expires > expires.plus_ms(OVERTIME_MS_MAX) && state.cuts.len() < CUTS_MAX {
         state.cuts.push(Cut { feed: feed.id, first, expires });
         state.expires = expires;
     }

@@ -22,7 +22,6 @@ use super::backlog::Backlog;
 use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
 use super::parking::{Parked, outage_of_entries};
-use crate::messages::handshake::{ABRIDGED_SINCE, RULES_SINCE};
 use crate::messages::lane::{LaneId, LaneState};
 use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
 use crate::observer::stalls::Stall;
@@ -308,11 +307,7 @@ impl Publisher {
 
     fn finish(&mut self, around: &mut Surroundings<'_, '_>) {
         let date = self.stamp.map(|stamp| stamp.0).unwrap_or_default();
-        let cluster = around.turn.cluster;
-        let is_known =
-            cluster.have_all_spoken(ABRIDGED_SINCE) && cluster.has_none_before(ABRIDGED_SINCE);
-        let condition =
-            if is_known { PutCondition::OnlyAt(date) } else { PutCondition::Before(date) };
+        let condition = PutCondition::OnlyAt(date);
         while around.tasks.has_room(self.open)
             && let Some(chore) = self.chores.as_mut().and_then(Chores::next)
         {
@@ -341,9 +336,7 @@ impl Publisher {
             }
             is_outage &= around.turn.cluster.outage(table, &key.partition).is_some();
         }
-        // A node of an earlier release cannot decode the next state.
-        let may_park = self.parked.has_room() && around.turn.cluster.has_none_before(RULES_SINCE);
-        let parks = may_park && (is_outage || self.failures >= PARKING_FAILURES);
+        let parks = self.parked.has_room() && (is_outage || self.failures >= PARKING_FAILURES);
         if parks {
             self.parked.0.extend(chores.give_up());
         }

@@ -28,7 +28,6 @@ use super::progress::Progress;
 use super::rounds::Rounds;
 use super::send;
 use super::waits::Wait;
-use crate::messages::handshake::RULES_SINCE;
 use crate::messages::operation::Job;
 use crate::messages::sweeps::{KeyRange, Obstacle, SweepAnswer, SweepQuestion};
 use crate::messages::tasks::{KeyTask, PutCondition, TaskDone};
@@ -305,8 +304,7 @@ impl Walk {
         shares.retain(|replica, _| !absent.contains(replica));
         let Progress { sweep, began, ref from, .. } = self.progress;
         let own = around.turn.own();
-        let takes_entries =
-            sweep.kind == SweepKind::Indexes && around.turn.cluster.have_all_spoken(RULES_SINCE);
+        let takes_entries = sweep.kind == SweepKind::Indexes;
         let sender_of =
             |vnode| record.primaries(vnode, table.placement()).min_by_key(|it| *it != own);
         let question = |node, vnodes: Vec<(VnodeIndex, _)>| {

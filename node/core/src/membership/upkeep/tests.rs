@@ -277,22 +277,6 @@ fn a_large_datacenter_does_not_get_the_majority_back_while_a_small_one_is_away()
 }
 
 #[test]
-fn a_record_has_fewer_members_than_a_table_has_replicas_only_if_all_nodes_accept_that() {
-    let lost = [1, 2, 3].map(NodeId);
-    let mut record = planned(&in_datacenters(&[3, 2]), &lost.map(Staged::Remove));
-    record.layout.as_mut().expect("it has one").moves.clear();
-    record.owners = vec![vec![3, 4]; 16];
-    record.voters = vec![NodeId(4)];
-    let layout = record.layout.as_ref().expect("it has one");
-    let view = View { record: &record, layout, own: NodeId(4), is_up: |node: NodeId| node.0 > 3 };
-    for (upgraded, departing) in [(&[4][..], 2), (&[4, 5], 3)] {
-        let mut changes = view.departures(true);
-        view.keep_members_for_older_nodes(&mut changes, |node| upgraded.contains(&node.0));
-        assert_eq!(changes, lost.map(Change::Depart)[..departing]);
-    }
-}
-
-#[test]
 fn a_dead_voter_that_runs_again_is_not_the_proposer() {
     let leaving = [Staged::Remove(NodeId(1)), Staged::Leave(NodeId(2)), Staged::Leave(NodeId(3))];
     let record = finished(planned(&cluster(), &[&leaving[..], &[4, 5, 6].map(join)].concat()));

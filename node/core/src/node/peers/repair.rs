@@ -116,7 +116,7 @@ impl NodeCore {
             _ if !turn.cluster.continuity.is_confirmed() => Refusal::Recovering,
             _ if turn.cluster.is_relabelling && !is_hint => Refusal::WrongConfiguration,
             Err(_) => Refusal::WrongConfiguration,
-            Ok(record) => match message.admit(record, turn.cluster.replica(), from, distrust) {
+            Ok(record) => match message.admit(record, turn.own(), from, distrust) {
                 Ok(storage) => {
                     let until = now.instant.plus_ms(u64::from(head.deadline_ms));
                     return turn.outbox.ask_storage(

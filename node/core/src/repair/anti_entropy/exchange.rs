@@ -20,11 +20,10 @@ use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
 use super::job::{
     Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_changes, bytes_of_row,
-    saving_of,
 };
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
-use super::{ExchangeContext, JOURNAL_SINCE, Merged, Wanted};
+use super::{ExchangeContext, Merged, Wanted};
 use crate::event::StorageAnswer;
 use crate::messages::peer::{PeerMessage, Refusal};
 use crate::repair::window::{RoundTrip, Window};
@@ -45,9 +44,6 @@ pub(super) struct Exchange {
     peer: NodeId,
     /// The version of the record that the exchange follows.
     epoch: Epoch,
-    /// Whether this record has a [layout](quoit_ring::layout). Then each virtual node is fenced by its configuration
-    /// number, and not by the epoch.
-    has_layout: bool,
     /// When the exchange began, in hybrid time.
     since: HybridTime,
     /// When the exchange began, by this node's monotonic clock.
@@ -72,7 +68,7 @@ pub(super) struct Exchange {
     placements: VecDeque<Placement>,
     /// The virtual nodes that both replicas hold for the first of `placements`, ascending.
     shared: Vec<VnodeIndex>,
-    /// With a layout: for each of `shared` the configuration number under which it is compared.
+    /// For each of `shared` the configuration number under which it is compared.
     configurations: Vec<ConfigurationNumber>,
     /// Parts of `shared` whose roots are still to be compared: first position and length.
     chunks: VecDeque<(usize, usize)>,
@@ -121,7 +117,6 @@ impl Exchange {
         let mut exchange = Self {
             peer,
             epoch: record.epoch,
-            has_layout: record.layout.is_some(),
             since,
             began: turn.now.instant,
             wanted,
@@ -324,7 +319,7 @@ impl Exchange {
             (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
                 let differences = reconciled.result?;
                 let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-                if self.has_layout && has_later_table(record, &differences.rows) {
+                if has_later_table(record, &differences.rows) {
                     // This replica would skip the rows of such a table, and report that it has everything.
                     return self.on_temporary_refusal(
                         requester,
@@ -397,15 +392,13 @@ impl Exchange {
         let head = self.head(Requester::Job(vnode), turn);
         let bytes_max = self.window(context, turn).message_bytes(self.jobs.len());
         let bytes_max = bytes_max.min(self.round_trip.message_bytes_max(context.is_busy));
-        let has_journal = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         // The new record may have ended the job.
         let Some((job, pending)) = self.jobs.get_mut(&vnode) else {
             return self.begin_work(context, turn);
         };
         *pending = PendingRequest::default();
-        let saving = saving_of(record, turn);
-        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal, saving })?;
+        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
         self.unknown.append(&mut job.unknown);
         self.is_blocked |= job.is_blocked;
         self.execute(vnode, step, context, turn);

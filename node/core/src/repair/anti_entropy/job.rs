@@ -19,7 +19,7 @@ use std::collections::{BTreeSet, VecDeque};
 use quoit_ring::{ClusterRecord, HybridTime, Placement, VnodeIndex};
 use quoit_storage::journal::LeafChanges;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{KeySpan, Range, Saving};
+use quoit_storage::store::{KeySpan, Range};
 use quoit_storage::trees::depth_of_leaves;
 
 use self::ranges::{Merging, Surveyed};
@@ -27,7 +27,6 @@ use super::NODES_MAX;
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::peer::{CompareNodes, PeerMessage, Push, Refusal, RepairHead};
 use crate::repair::messages::RepairRow;
-use crate::turn::Turn;
 
 /// Number of tree levels between two comparisons on the way down to the leaves.
 const STRIDE: u8 = 6;
@@ -165,9 +164,6 @@ pub(super) struct JobContext<'a> {
     pub(super) head: RepairHead,
     /// About how many bytes of rows a message may have.
     pub(super) bytes_max: usize,
-    /// Whether the peer can list its changes, and compare several ranges in one step.
-    pub(super) has_journal: bool,
-    pub(super) saving: Saving,
 }
 
 /// What a job asks for next.
@@ -352,17 +348,6 @@ impl Job {
             Some((depth, indices)) => self.hash(depth, indices),
             None => self.on_walked(context),
         })
-    }
-}
-
-/// How the rows of a job are saved. Earlier releases cannot read the log of an ingestion, and a member may go back to one until all are
-/// upgraded.
-pub(super) fn saving_of(record: &ClusterRecord, turn: &Turn<'_>) -> Saving {
-    let mut others =
-        record.members.iter().filter(|it| it.id != turn.own() && !record.is_dead(it.id));
-    match others.all(|it| turn.cluster.liveness.has_spoken(it.id, super::JOURNAL_SINCE)) {
-        true => Saving::Ingested,
-        false => Saving::Usual,
     }
 }
 

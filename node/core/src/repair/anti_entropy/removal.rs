@@ -15,8 +15,6 @@ use quoit_ring::{HybridTime, NodeId, VnodeIndex};
 use crate::time::Instant;
 use crate::turn::Turn;
 
-/// The oldest peer protocol with announcements.
-pub(super) const ANNOUNCED_SINCE: u16 = 8;
 /// Pause after the announcement of a peer with a greater id, in milliseconds. The peer needs a comparison and a second to decide.
 const SHORT_PAUSE_MS: u64 = 3_000;
 /// Pause after the announcement of a peer with a smaller id. The pauses differ, because both replicas may have asked at once.

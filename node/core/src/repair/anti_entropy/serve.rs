@@ -1,30 +1,24 @@
 //! The answering side of exchanges and hinted handoff: checks a peer's request, turns it into a request to the
 //! storage worker, and turns the worker's result into the answer. Nothing is remembered between requests.
 //!
-//! Without a layout in the record, both nodes must follow the same version of it. With a layout, [`fence`] decides.
+//! [`fence`] decides whether the records of the two nodes allow a request.
 
 mod fence;
 
-use std::ops::Range as Span;
-
 use bytes::Bytes;
 use quoit_ring::{
-    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, ShardId,
-    VnodeIndex,
+    ClusterRecord, ConfigurationNumber, ConflictPolicy, HybridTime, NodeId, Placement, VnodeIndex,
 };
 use quoit_storage::codec;
 use quoit_storage::digest::leaves_of;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::store::{
-    self, Change, ChangeSearch, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Root,
-    Row, Saving,
+    self, Change, ChangeSearch, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Row,
+    Saving,
 };
 use quoit_storage::version::SiblingSet;
 
-use super::{
-    CHANGES_BYTES_MAX, ITEMS_MAX, NODES_MAX, ROOTS_MAX, ROW_BYTES_MAX, ROWS_MAX, request_rebuild,
-    shared_vnodes,
-};
+use super::{CHANGES_BYTES_MAX, ITEMS_MAX, NODES_MAX, ROW_BYTES_MAX, ROWS_MAX, request_rebuild};
 use crate::event::{StorageAnswer, StorageRequest, TreeLevel};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{
@@ -82,7 +76,7 @@ impl Kind {
 }
 
 impl ExchangeRequest {
-    /// The virtual nodes whose comparison begins with this request, if the record has a layout.
+    /// The virtual nodes whose comparison begins with this request.
     pub(crate) fn first_comparisons(&self) -> &[(VnodeIndex, ConfigurationNumber)] {
         match self {
             Self::Roots(roots) => &roots.vnodes,
@@ -105,9 +99,9 @@ impl ExchangeRequest {
         vnode.0 < record.vnodes.get() && !record.is_joint(vnode)
     }
 
-    /// Whether the peer refills lost data. Older nodes do not say so.
+    /// Whether the peer refills lost data.
     pub(crate) fn is_for_refill(&self) -> bool {
-        matches!(self, Self::Reconcile(it) if it.is_refill.unwrap_or(it.items.is_empty()))
+        matches!(self, Self::Reconcile(it) if it.is_refill == Some(true))
     }
 
     pub(crate) fn head(&self) -> &RepairHead {
@@ -136,39 +130,14 @@ impl ExchangeRequest {
     pub(crate) fn admit(
         self,
         record: &ClusterRecord,
-        (own, shard): (NodeId, ShardId),
+        own: NodeId,
         from: NodeId,
         distrust: impl Fn(VnodeIndex) -> Option<Distrust>,
     ) -> Result<StorageRequest, NotServed> {
         let head = *self.head();
-        let has_layout = record.layout.is_some();
-        if !has_layout && head.epoch != record.epoch {
-            return Err(NotServed::OtherRecord);
-        }
-        let is_shared = |vnode: VnodeIndex| {
-            shard.has(vnode, record.vnodes)
-                && record.is_primary(own, vnode, head.placement)
-                && record.is_primary(from, vnode, head.placement)
-        };
-        let check_vnode = |vnode| match has_layout {
-            true => fence::check_vnode(record, own, &head, vnode),
-            false if is_shared(vnode) => Ok(()),
-            false => Err(NotServed::Malformed("a virtual node that the two do not share")),
-        };
+        let check_vnode = |vnode| fence::check_vnode(record, own, &head, vnode);
         match self {
-            Self::Roots(message) if has_layout => fence::admit_roots(record, own, message),
-            Self::Roots(message) => {
-                let shared = shared_vnodes(record, head.placement, (own, shard), from);
-                let span = span_of(message.first, message.roots.len(), ROOTS_MAX);
-                let vnodes = span.and_then(|span| shared.get(span));
-                let vnodes = vnodes.ok_or(NotServed::Malformed("more roots than are shared"))?;
-                let root = |(floor, hash)| Root { floor, hash, is_trusted: true };
-                Ok(StorageRequest::CompareRoots {
-                    placement: head.placement,
-                    vnodes: vnodes.to_vec(),
-                    theirs: message.roots.into_iter().map(root).collect(),
-                })
-            }
+            Self::Roots(message) => fence::admit_roots(record, own, message),
             Self::Nodes(message) => {
                 check_vnode(message.vnode)?;
                 if message.nodes.len() > NODES_MAX {
@@ -231,9 +200,7 @@ impl ExchangeRequest {
                 if message.rows.len() > ROWS_MAX {
                     return Err(NotServed::Malformed("too many rows"));
                 }
-                if has_layout {
-                    fence::check_push(record, from, &message, distrust(message.vnode))?;
-                }
+                fence::check_push(record, from, &message, distrust(message.vnode))?;
                 let (vnode, authority) = (message.vnode, message.authority);
                 let read = |row: RepairRow| {
                     skipped(record, head.placement, &row.0)
@@ -261,9 +228,7 @@ impl ExchangeRequest {
                     let key = StoredKey::from_bytes(row.0.clone());
                     let vnode = key.map(|key| record.vnodes.vnode_of(key.token()));
                     let vnode = vnode.map_err(|_| NotServed::Malformed("an invalid row"))?;
-                    if has_layout {
-                        fence::check_handed_over(record, own, (vnode, head.placement), &row)?;
-                    }
+                    fence::check_handed_over(record, own, (vnode, head.placement), &row)?;
                     let mutation = mutation_of(record, vnode, head.placement, row, None);
                     let mutation = mutation.ok_or(NotServed::Malformed("an invalid row"))?;
                     // Any member may be a fallback in a sloppy table, so the sender need not be a replica of the
@@ -272,23 +237,14 @@ impl ExchangeRequest {
                     is_synced |= !record.is_primary(from, vnode, head.placement);
                     let is_sloppy = table.is_some_and(|table| table.options.sloppy)
                         && record.is_primary(own, vnode, head.placement);
-                    if has_layout {
-                        // An owner may hold writes for a former owner, and deletes them too.
-                        is_synced |= is_sloppy;
-                    } else if !is_sloppy {
-                        check_vnode(vnode)?;
-                    }
+                    // An owner may hold writes for a former owner, and deletes them too.
+                    is_synced |= is_sloppy;
                     mutations.push(mutation);
                 }
                 Ok(StorageRequest::ApplyMany { mutations, saving: Saving::synced_if(is_synced) })
             }
         }
     }
-}
-
-fn span_of(first: u32, count: usize, most: usize) -> Option<Span<usize>> {
-    let first = first as usize;
-    (count <= most).then(|| first..first + count)
 }
 
 /// The merge of a row that a peer has sent. With `authority`, a trusted peer's floor, the merge also applies the
@@ -333,8 +289,8 @@ fn skipped(record: &ClusterRecord, placement: Placement, key: &Bytes) -> Option<
     })
 }
 
-/// Whether any of these rows belongs to a table that this node's record does not have yet. That is no error with a
-/// layout, because then the two nodes may follow different versions of the record.
+/// Whether any of these rows belongs to a table that this node's record does not have yet. That is no error,
+/// because the two nodes may follow different versions of the record.
 pub(super) fn has_later_table(record: &ClusterRecord, rows: &[RepairRow]) -> bool {
     rows.iter().any(|(key, _)| {
         let key = StoredKey::from_bytes(key.clone());
@@ -463,7 +419,7 @@ pub(super) mod tests {
         let rows = vec![row(1, b"no set"), row(2, b""), row(1, b"")];
         let request = ExchangeRequest::HandOver(HandOver { head, rows: rows.clone() });
         let Ok(StorageRequest::ApplyMany { mutations, .. }) =
-            request.admit(&record, (NodeId(1), ShardId::WHOLE), NodeId(2), |_| None)
+            request.admit(&record, NodeId(1), NodeId(2), |_| None)
         else {
             panic!("the peer has done nothing wrong");
         };
@@ -471,9 +427,5 @@ pub(super) mod tests {
         let of_table =
             |id| mutations.iter().filter(move |it| it.key.table() == TableId(id)).count();
         assert_eq!((of_table(1), of_table(2)), (2, 1));
-        // The peer follows the same version of the record, so it cannot know a table that the record does not have.
-        let request = ExchangeRequest::HandOver(HandOver { head, rows: vec![row(3, b"")] });
-        let admitted = request.admit(&record, (NodeId(1), ShardId::WHOLE), NodeId(2), |_| None);
-        assert!(matches!(admitted, Err(NotServed::Malformed(_))));
     }
 }

@@ -27,12 +27,10 @@ use quoit_storage::store::Root;
 use self::copied::Copied;
 use self::large_sets::{LARGE_SETS_MAX, LargeSets};
 pub(crate) use super::job::JobResult;
-use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row, saving_of};
+use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
-use super::{
-    JOURNAL_SINCE, Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild,
-};
+use super::{Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild};
 use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, StorageRequest};
 use crate::messages::peer::{
@@ -439,7 +437,6 @@ impl Transfers {
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
         let bytes_max = self.window(id.peer, turn).message_bytes(self.count_with(id.peer));
-        let has_journal = turn.cluster.liveness.speaks(id.peer, JOURNAL_SINCE);
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         // Checked before the job sees the answer, so that an outdated transfer stores no more rows.
         if !transfer.is_current(id, turn) {
@@ -450,8 +447,7 @@ impl Transfers {
         let Some(job) = &mut transfer.job else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
-        let saving = saving_of(record, turn);
-        let step = on_answer(job, &JobContext { record, head, bytes_max, has_journal, saving })?;
+        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
         if job.is_damage_accepted && job.has_seen_damage {
             turn.outbox.give_up(id.placement);
         }

@@ -53,7 +53,7 @@ pub(super) fn hint_age_left_ms(kind: HintKind, time: HybridTime, turn: &Turn<'_>
 /// that has left all rows drops its references.
 pub(super) fn is_read_without_target((kind, target): HintQueue, cluster: &Cluster) -> bool {
     let Some(record) = cluster.consensus.current() else { return false };
-    let Some(layout) = &record.layout else { return false };
+    let layout = record.layout();
     let leaves = layout.is_leaving(cluster.own());
     match kind {
         HintKind::Reference => leaves && record.owned_vnodes(cluster.own()) == 0,
@@ -85,8 +85,7 @@ pub(super) fn next_relay(hint: &Hint, done: &[NodeId], cluster: &Cluster) -> Rel
 
 /// Whether a stand-in is relayed, and not delivered to its target.
 fn is_relayed(record: &ClusterRecord, hint: &Hint, is_right: bool, cluster: &Cluster) -> bool {
-    let Some(layout) = &record.layout else { return false };
-    !is_right || (layout.is_leaving(cluster.own()) && !cluster.liveness.is_up(hint.target))
+    !is_right || (record.layout().is_leaving(cluster.own()) && !cluster.liveness.is_up(hint.target))
 }
 
 pub(super) fn judge(hint: &Hint, turn: &Turn<'_>) -> Judgement {
@@ -126,9 +125,7 @@ pub(super) fn judge(hint: &Hint, turn: &Turn<'_>) -> Judgement {
         HintKind::StandIn if !is_right => Judgement::Keep,
         // The target is down. A delivery to it would end the pass, and with it the relays of stand-ins for seats
         // that the target has lost.
-        HintKind::StandIn if record.layout.is_some() && !turn.cluster.liveness.is_up(to) => {
-            Judgement::Keep
-        }
+        HintKind::StandIn if !turn.cluster.liveness.is_up(to) => Judgement::Keep,
         HintKind::Reference | HintKind::StandIn => Judgement::Deliver { placement, to },
     }
 }

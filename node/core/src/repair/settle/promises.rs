@@ -113,8 +113,7 @@ impl Settling {
     }
 
     /// A leader asks for a promise. The promise concerns the clock and the disk of this node, so it holds under every
-    /// version of the record. (A node of the first release refuses to promise under a version that it does not
-    /// follow. It is asked again, and follows the same version by then.)
+    /// version of the record.
     pub(crate) fn on_ask_promise(
         &mut self,
         (from, request): (NodeId, u64),
@@ -129,8 +128,7 @@ impl Settling {
             _ if !turn.cluster.continuity.is_confirmed() => Err(Refusal::Recovering),
             true if ask.is_clear => {
                 // A node that is behind may hold data of a virtual node whose seat it has lost, and not know it yet.
-                let record = turn.cluster.consensus.current().filter(|it| it.layout.is_some());
-                let is_behind = record.is_some_and(|record| record.epoch < ask.epoch);
+                let is_behind = turn.cluster.consensus.epoch() < ask.epoch;
                 let is_clear =
                     self.is_clear(from, ask.until, turn, hints, leftover_vnodes) && !is_behind;
                 let result = if is_clear { Ok(()) } else { Err(Refusal::Overloaded) };

@@ -55,7 +55,7 @@ pub(super) struct Promises {
     /// This node, the leader of the round.
     own: NodeId,
     members: BTreeSet<NodeId>,
-    /// The members that may accept writes of sloppy tables. With a layout, those without virtual nodes may not.
+    /// The members that may accept writes of sloppy tables. Those without virtual nodes may not.
     fallbacks: BTreeSet<NodeId>,
     /// The nodes that have to promise.
     wanted: BTreeSet<NodeId>,
@@ -111,31 +111,11 @@ impl Round {
         (!round.vnodes.is_empty() && !round.kinds.is_empty()).then_some(round)
     }
 
-    /// Follows the record in force. Returns whether the round can continue.
+    /// Follows the record in force, without the virtual nodes whose owners have changed. Returns whether the round can continue.
     pub(super) fn follow(&mut self, record: &ClusterRecord, now: Instant) -> bool {
         if record.epoch == self.epoch {
             return true;
         }
-        if record.layout.is_some() {
-            return self.follow_layout(record, now);
-        }
-        let members = &self.promises.members;
-        let has_same_replicas = record.configurations == self.configurations
-            && record.incarnations_of(self.shard) == self.incarnations
-            && record.members.len() == members.len()
-            && record.members.iter().all(|member| members.contains(&member.id));
-        if !has_same_replicas {
-            return false;
-        }
-        self.epoch = record.epoch;
-        self.follow_tables(record);
-        // Other nodes may have to promise now, so ask at once.
-        self.ask_at = now;
-        !self.kinds.is_empty()
-    }
-
-    /// Follows a record with a layout: continues without the virtual nodes whose owners have changed.
-    fn follow_layout(&mut self, record: &ClusterRecord, now: Instant) -> bool {
         if record.incarnations_of(self.shard) != self.incarnations {
             return false;
         }
@@ -218,10 +198,7 @@ impl Round {
 impl Promises {
     fn follow_members(&mut self, record: &ClusterRecord) {
         self.members = record.members.iter().map(|member| member.id).collect();
-        self.fallbacks = match record.layout {
-            Some(_) => owners(record),
-            None => self.members.clone(),
-        };
+        self.fallbacks = owners(record);
     }
 
     /// The nodes that have not promised yet. If all have, those that have not handed over their stand-ins, and

@@ -56,10 +56,6 @@ impl Call {
             return self.begin_pass(around);
         }
         self.tries = 0;
-        match self.parts.version_refusal {
-            // No key may have an intent yet, so the passes go on until the deadline.
-            Some(_) => self.begin_pass(around),
-            None => self.begin_writing(around),
-        }
+        self.begin_writing(around)
     }
 }

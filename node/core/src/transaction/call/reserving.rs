@@ -10,7 +10,7 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::TableId;
 
 use super::{Call, Phase, Surroundings};
-use crate::messages::decision::{Decision, RESERVATIONS_SINCE};
+use crate::messages::decision::Decision;
 use crate::messages::operation::{Progress, not_done};
 use crate::messages::tasks::{KeyTask, TaskDone};
 use crate::messages::transactions::{Finding, TransactionTask};
@@ -120,7 +120,8 @@ impl Call {
 
     /// The registries that concern this call. The present one comes last.
     fn all_registries(&self, turn: &Turn<'_>) -> Vec<TableId> {
-        let reserves = self.parts.is_named && turn.cluster.has_none_before(RESERVATIONS_SINCE);
+        // The previous release would never let a reservation expire.
+        let reserves = self.parts.is_named && !turn.cluster.has_previous_release();
         let record = turn.cluster.consensus.current().filter(|_| reserves);
         record.map_or_else(Vec::new, |record| record.registries())
     }

@@ -102,11 +102,7 @@ async fn a_process_that_was_replaced_and_a_node_of_another_ring_are_refused() {
         let [one, two] = [1, 2].map(|id| Node::start(config(authority.node(id), id, 0)));
         one.transport.set_directory(directory_of(&[(2, "b", 5)]));
         for (node, lineage) in [(&one, ours), (&two, theirs)] {
-            node.transport.set_hello(PeerHello {
-                version_min: 7,
-                lineage: Some(lineage),
-                ..node.hello()
-            });
+            node.transport.set_hello(PeerHello { lineage: Some(lineage), ..node.hello() });
         }
         one.dial(&[&two]);
         two.dial(&[&one]);

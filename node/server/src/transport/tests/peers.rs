@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use quoit_certificates::authority::Parsed;
 use quoit_certificates::bearer::chain_of;
-use quoit_core::handshake::{LAYOUT_SINCE, PeerHello};
+use quoit_core::handshake::PeerHello;
 use quoit_core::peer::{
     AskRecord, LINK_BYTES_PER_SECOND_MIN, MergeAnswer, PeerHead, PeerMerge, Ping,
 };
@@ -359,12 +359,11 @@ async fn two_nodes_use_the_newest_protocol_that_both_know() {
     let authority = Authority::new();
     let mut one = Node::start(config(authority.node(1), 1, 0));
     let mut two = Node::start(config(authority.node(2), 2, 0));
-    one.transport.set_hello(PeerHello { version_min: 5, ..one.hello() });
-    two.transport.set_hello(PeerHello { version_min: 5, version_max: 5, ..two.hello() });
+    two.transport.set_hello(PeerHello { version_min: 5, version_max: 8, ..two.hello() });
     one.dial(&[&two]);
     two.dial(&[&one]);
-    assert_eq!(one.next().await, Inbound::PeerConnected { node: two.id, version: 5 });
-    assert_eq!(two.next().await, Inbound::PeerConnected { node: one.id, version: 5 });
+    assert_eq!(one.next().await, Inbound::PeerConnected { node: two.id, version: 8 });
+    assert_eq!(two.next().await, Inbound::PeerConnected { node: one.id, version: 8 });
 }
 
 #[tokio::test]
@@ -417,9 +416,9 @@ async fn a_member_removed_by_the_record_is_disconnected_and_refused_afterwards()
 }
 
 #[tokio::test]
-async fn once_members_have_changed_a_former_member_may_ask_but_not_gossip() {
+async fn a_former_member_may_ask_but_not_gossip() {
     let (mut one, mut two) = pair(&Authority::new()).await;
-    let hello = PeerHello { version_min: LAYOUT_SINCE, epoch: Epoch(3), ..one.hello() };
+    let hello = PeerHello { epoch: Epoch(3), ..one.hello() };
     one.transport.set_hello(hello);
     one.transport.set_members(&[]);
     assert_eq!(one.next().await, Inbound::PeerDisconnected { node: two.id });

@@ -11,10 +11,10 @@ use quoit_protocol::{ClientResponse, Export, Failure, FailureCode, Head, Item, S
 use quoit_ring::tracking::{
     IndexDefinition, IndexField, IndexKind, IndexProjection, TrackingChange,
 };
-use quoit_ring::{ConflictPolicy, NodeId, TableId};
+use quoit_ring::{NodeId, TableId};
 
 use super::{Tracked, feed};
-use crate::world::{Put, World, delete, named, node, put};
+use crate::world::{Put, delete, named, node, put};
 
 /// A global index by user and day.
 pub fn by_user() -> IndexDefinition {
@@ -220,29 +220,4 @@ fn only_an_active_index_of_the_named_table_answers() {
     assert_eq!(index.0, other_table.0 + 1, "the index is replaced once");
     assert_eq!(code(&mut it, query.clone()), Err(FailureCode::Invalid));
     assert_eq!(code(&mut it, QueryIndex { index, ..query }), Err(FailureCode::NotServing));
-}
-
-#[test]
-fn a_composite_index_is_refused_until_all_members_are_upgraded() {
-    let mut world = World::new(1, 3);
-    world.set_peer_version(node(3), 7);
-    let Tracked { mut world, .. } =
-        Tracked::in_world(world, ConflictPolicy::Register, tracking(by_user()));
-    let index = IndexDefinition::with_fields("two", [pointer("/user"), pointer("/day")], []);
-    let tracking = vec![TrackingChange::CreateIndex(index)];
-    let since = world.record(node(1)).epoch;
-    let change = TableChange::Track { name: "t".to_owned(), tracking, since };
-    let ClientResponse::Failure(failure) = world.try_change_tables(node(1), change.clone()) else {
-        panic!("n3 is old")
-    };
-    assert!(
-        failure
-            .message
-            .contains("n3 runs an older version, which cannot read indexes with several"),
-        "{failure:?}"
-    );
-    world.set_peer_version(node(3), 8);
-    world.run_ms(1_000);
-    world.change_tables(node(1), change);
-    assert_eq!(world.record(node(1)).version(), 8);
 }

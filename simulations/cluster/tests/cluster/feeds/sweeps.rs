@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quoit_core::CoreConfig;
 use quoit_protocol::feed::sweep_entry;
 use quoit_protocol::index::IndexedValue;
-use quoit_protocol::{ChangeTables, ClientResponse, FailureCode, Key, TableChange};
+use quoit_protocol::{ChangeTables, ClientResponse, Key, TableChange};
 use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, Phase, TrackingChange};
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, TableOptions};
 
@@ -450,24 +450,4 @@ fn the_id_of_a_local_index_is_not_taken_for_a_table_that_was_dropped() {
     for response in requests.map(|request| world.wait(request)) {
         assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");
     }
-}
-
-#[test]
-fn the_first_feed_needs_all_members_connected_and_upgraded() {
-    let (mut world, _) = World::with_table(9, 3, options(ConflictPolicy::Register));
-    let refusal = |world: &mut World| match request_change(world, node(1), "t", vec![feed(1)]) {
-        ClientResponse::Failure(failure) => {
-            Some((failure.code, failure.message.starts_with("n3 ")))
-        }
-        _ => None,
-    };
-    world.set_peer_version(node(3), 6);
-    world.run_ms(100);
-    assert_eq!(refusal(&mut world), Some((FailureCode::Invalid, true)));
-    world.set_peer_version(node(3), 7);
-    world.isolate(node(3));
-    assert_eq!(refusal(&mut world), Some((FailureCode::Unavailable, true)));
-    world.recover_all();
-    world.run_ms(100);
-    assert_eq!(refusal(&mut world), None);
 }

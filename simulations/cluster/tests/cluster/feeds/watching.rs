@@ -7,12 +7,11 @@ use quoit_protocol::feed::{
     KeyFilter, LaneOutcome, LanePage, LanePosition, ReadLane, lane_partition,
 };
 use quoit_protocol::{ChangeTables, ClientResponse, Failure, FailureCode, TableChange};
-use quoit_ring::layout::Staged;
 use quoit_ring::tracking::{Feed, FeedId, FeedOptions, Lane, TrackingChange};
 use quoit_ring::{ConflictPolicy, NodeId};
 
 use super::{Tracked, feed, shown};
-use crate::closings::{begin, finish, often};
+use crate::closings::{begin, finish, often, recover_without};
 use crate::removals::accept_losses;
 use crate::world::{World, named, node, put};
 
@@ -344,8 +343,9 @@ fn a_batch_that_comes_back_after_a_loss_gives_no_number_again() {
     [second, third].into_iter().for_each(|id| it.world.crash(id, true));
     let living = it.world.running_ids();
     it.world.run_ms(3_000);
-    begin(&mut it.world, first.0, vec![Staged::Remove(second), Staged::Remove(third)]);
     let living = Vec::from_iter(living.iter().map(|id| id.0));
+    recover_without(&mut it.world, &[second.0, third.0], &living);
+    begin(&mut it.world, first.0, Vec::new());
     finish(&mut it.world, first.0, |world| accept_losses(world, &living));
     it.world.run_ms(5_000);
     let page = it.read_page(first, read);

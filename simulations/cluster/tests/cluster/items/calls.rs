@@ -250,33 +250,3 @@ fn a_repetition_returns_its_items_while_the_state_has_them() {
     client.make(add_one());
     assert_eq!(client.ask(&second(&call)).expect("all are up").items, None);
 }
-
-#[test]
-fn during_an_upgrade_a_repetition_that_finds_the_list_too_short_is_made_and_counted() {
-    let (mut client, [a, b, _]) = cluster();
-    let [first, later] = [add_one(), add_one()].map(|edit| client.call(edit));
-    for (version, call) in [(7, first), (8, later)] {
-        client.world.set_peer_version(a, version);
-        client.world.run_ms(3_000);
-        client.ask_at(b, &second(&call)).expect("all are up");
-    }
-    client.check(2, 2);
-}
-
-#[test]
-fn no_replica_claims_the_receipts_of_calls_from_before_an_upgrade() {
-    for (restarts, wait_ms) in [(false, 50), (true, 3_000)] {
-        let mut world = World::with(1, 3, repair_seldom);
-        world.set_peer_version(node(3), 7);
-        let mut client = Client::in_world(world);
-        client.reset(node(1), 0);
-        client.world.set_peer_version(node(3), 8);
-        if restarts {
-            client.world.ids().into_iter().for_each(|id| client.world.restart(id, false));
-        }
-        client.world.run_ms(wait_ms);
-        let call = client.call(add_one());
-        client.ask_at(node(1), &second(&call)).expect("all are up");
-        client.check(1, 1);
-    }
-}

@@ -97,7 +97,7 @@ fn an_item_is_gone_if_its_attribute_was_in_force_at_its_time() {
 fn an_item_that_has_expired_unread_stays_gone_when_its_attribute_ends_a_second_time() {
     // With version 8 in the record, the nodes cannot note the second end, and the item comes back.
     let [new, old]: [fn(&mut quoit_core::CoreConfig); 2] =
-        [|it| it.first_version = 9, |it| it.first_version = 8];
+        [|it| it.begins_upgraded = true, |it| it.begins_upgraded = false];
     for (version, waited_ms, is_back) in [(new, 12_000, false), (new, 0, true), (old, 12_000, true)]
     {
         let mut client = Client::in_world(World::with(1, 3, version));

@@ -1,6 +1,5 @@
 //! Changes of the tables that create or replace a schema.
 
-use quoit_core::handshake::{EXTENSION_SINCE, LAYOUT_SINCE};
 use quoit_protocol::schema::SchemaRefusal;
 use quoit_ring::{DefaultTtl, TableAlteration};
 
@@ -79,27 +78,4 @@ fn a_node_whose_record_is_older_than_the_clients_leaves_the_creation_to_others()
     *since = Epoch(client.world.record(node(1)).epoch.0 + 1);
     let failure = change_tables(&mut client.world, node(1), change).expect_err("it is refused");
     assert_eq!(failure.code, FailureCode::NotServing);
-}
-
-#[test]
-fn the_first_schema_needs_all_members_upgraded_and_then_excludes_older_ones() {
-    let mut world = World::new(1, 3);
-    world.form();
-    world.isolate(node(3));
-    world.run_ms(100);
-    let failure = change_tables(&mut world, node(1), creation(1)).expect_err("n3 may be older");
-    assert!(failure.message.contains("n3 cannot be reached"), "{failure:?}");
-    for version in [LAYOUT_SINCE, EXTENSION_SINCE] {
-        world.isolate(node(3));
-        world.set_peer_version(node(3), version);
-        world.recover_all();
-        world.run_ms(2_000);
-        let result = change_tables(&mut world, node(1), creation(1));
-        match version {
-            LAYOUT_SINCE => check_invalid(result, "n3 runs an older version"),
-            _ => result.expect("all are upgraded"),
-        }
-    }
-    let hello = world.core(node(2)).hello(([127, 0, 0, 1], 7_000).into());
-    assert_eq!(hello.version_min, EXTENSION_SINCE);
 }

@@ -163,34 +163,6 @@ fn one_descending_page_reaches_the_last_item_before_many_deleted_ones() {
 }
 
 #[test]
-fn descending_pages_are_refused_while_a_replica_runs_an_older_version() {
-    let (mut world, table) = World::with_table(6, 4, options(ConflictPolicy::Latest));
-    write_item(&mut world, node(1), table, 0, put("p", "v"));
-    let primaries = world.primaries(table, "p");
-    let other = world.outsiders(table, "p")[0];
-    let descending =
-        Scanner { at: primaries[0], table, direction: Direction::Descending, limit: 5 };
-    let ascending = Scanner { direction: Direction::Ascending, ..descending };
-
-    world.set_peer_version(other, 6);
-    world.run_ms(100);
-    assert_eq!(descending.all(&mut world, 0..1), [(0, 1)], "that node has no replica of the key");
-
-    world.set_peer_version(primaries[2], 6);
-    world.run_ms(100);
-    let failure = descending.first_page(&mut world).expect_err("a replica is older");
-    assert_eq!(failure.code, FailureCode::Invalid);
-    let reason = format!("{} holds this key and runs an older version", primaries[2]);
-    assert!(failure.message.contains(&reason), "{}", failure.message);
-    assert_eq!(ascending.all(&mut world, 0..1), [(0, 1)]);
-
-    world.set_peer_version(primaries[2], 7);
-    world.run_ms(100);
-    assert_eq!(descending.all(&mut world, 0..1), [(0, 1)]);
-    world.end();
-}
-
-#[test]
 fn descending_pages_are_complete_while_their_virtual_node_moves() {
     let (mut world, table) = World::with_table(7, 4, options(ConflictPolicy::Latest));
     for sort in 0..20 {

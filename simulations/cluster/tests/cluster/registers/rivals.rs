@@ -1,7 +1,5 @@
 //! Several nodes coordinate the same key, or get the same request.
 
-use quoit_core::Effect;
-use quoit_core::peer::PeerMessage;
 use quoit_protocol::{Expiry, Export, Scan, ScanDescending};
 
 use super::*;
@@ -118,26 +116,4 @@ fn a_late_copy_of_an_idempotent_write_does_not_replace_a_later_write() {
         assert_eq!(world.written(request).map_err(|it| it.code), Err(FailureCode::Conflict));
         assert_eq!(world.read(third, table, "k"), ["new"]);
     }
-}
-
-#[test]
-fn a_change_with_an_exact_expiry_is_not_forwarded_to_an_older_node() {
-    let mut client = Client::new(1, 3);
-    let [older, second, _] = client.coordinators("k");
-    client.world.set_peer_version(older, 6);
-    client.world.run_ms(10);
-    client.world.seen = Some(Vec::new());
-    let KeyAction::Put { value, checksum, .. } = client.put("k", "v") else { panic!("no value") };
-    let at_ms = client.seen.wall().0 + 60_000;
-    let action = KeyAction::PutExpiring { value, checksum, expiry: Expiry::AtMs(at_ms) };
-    let change = client.change("k", KeyCondition::Any, action);
-    let request = client.send(second, &change);
-    assert!(client.answer(request).expect("all are up").is_done);
-    let mut effects = client.world.seen.take().into_iter().flatten();
-    assert!(!effects.any(|(_, it)| matches!(
-        it,
-        Effect::ToPeer { message: PeerMessage::ForwardChange(_), .. }
-    )));
-    let got = client.world.get(older, client.table, "k").expect("all are up");
-    assert_eq!(got.siblings[0].expires.map(|time| time.wall().0), Some(at_ms));
 }

@@ -66,15 +66,3 @@ fn a_paused_replica_delays_a_round_only_until_the_hedge() {
         assert!(it.world.time_us() - began_us < 70_000);
     }
 }
-
-#[test]
-fn replicas_of_an_earlier_release_send_whole_sets() {
-    let (mut world, table) =
-        World::with(6, 3, |config| config.first_version = 0).and_table(options(POLICIES[0]));
-    (2..=3).for_each(|id| world.set_peer_version(node(id), 7));
-    world.run_ms(100);
-    world.put(node(1), table, put("k", &kibibyte("a"))).expect("all nodes run");
-    world.begin_counting();
-    assert_eq!(world.read(node(1), table, "k"), [kibibyte("a")]);
-    assert!(world.cost().bytes > 1_024);
-}

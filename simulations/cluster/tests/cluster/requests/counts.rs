@@ -155,17 +155,3 @@ fn a_tracked_put_takes_eight_steps_and_three_for_each_entry_that_changes() {
         assert_eq!(Tracked::with_orders(World::new(5, 3), index_count).steps_to_give(user), steps);
     }
 }
-
-#[test]
-fn entries_ask_for_promises_until_the_last_node_is_upgraded() {
-    let mut world = World::with(6, 3, |config| config.first_version = 0);
-    world.set_peer_version(node(3), 7);
-    let mut it = Tracked::with_orders(world, 1);
-    // Each entry takes two promises more. With this many promises the hedge delay has shrunk, so some rounds ask the third replica too.
-    let steps = it.steps_to_give("bob");
-    assert!((18..=19).contains(&steps), "{steps}");
-    it.world.set_peer_version(node(3), 8);
-    it.world.run_ms(10_000);
-    assert!(it.steps_to_give("ann") <= 14);
-    assert!(it.found(node(1), "bob").is_empty());
-}

@@ -18,10 +18,7 @@ fn unchosen(policy: ConflictPolicy) -> TableOptions {
 
 /// A cluster of one node that this release has founded.
 fn alone() -> World {
-    let mut world = World::sized(1, 1, 4, |config| {
-        often(config);
-        config.first_version = PEER_VERSION;
-    });
+    let mut world = World::sized(1, 1, 4, often);
     world.form();
     world
 }
@@ -136,13 +133,19 @@ fn a_cancelled_growth_does_not_begin_again_and_the_table_lacks_replicas_until_it
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_table_that_was_made_beside_an_older_member_stays_and_lacks_replicas_until_its_n_is_named() {
-    let mut world = World::sized(1, 2, 4, often);
+    let mut world = World::sized(1, 2, 4, |config| {
+        often(config);
+        config.begins_upgraded = false;
+    });
     world.form();
     world.set_peer_version(node(2), 8);
     world.run_ms(1_000);
     let table = world.table("t", unchosen(ConflictPolicy::Latest));
     let record = world.record(node(1));
-    assert_eq!((record.version(), record.tables[0].replica_choice), (0, ReplicaChoice::Unknown));
+    assert_eq!(
+        (record.is_upgraded(), record.tables[0].replica_choice),
+        (false, ReplicaChoice::Unknown)
+    );
     join(&mut world, &[3]);
     world.run_ms(5_000);
     assert_eq!((stage(&world, node(1)), lacking(&world)), (None, vec!["t"]));

@@ -63,29 +63,6 @@ fn a_call_over_two_datacenters_commits_in_one_try_and_changes_nothing_while_they
 }
 
 #[test]
-fn beside_a_member_of_the_older_version_calls_only_read_even_if_their_keys_are_busy() {
-    let mut bank = Bank::new(4);
-    bank.write("b", "old");
-    bank.world.set_peer_version(node(3), 6);
-    bank.world.run_ms(100);
-    let request = bank.send(node(1), vec![bank.put("a", "new"), bank.put("b", "new")]);
-    let failure = bank.wait(request).expect_err("node 3 would ignore intents");
-    assert_eq!((failure.code, failure.unknown), (FailureCode::Invalid, false));
-    assert!(failure.message.contains("runs an older version"), "{}", failure.message);
-
-    let request = bank.send(node(1), vec![bank.get("a"), bank.get("b")]);
-    for _ in 0..300 {
-        bank.world.send_put(bank.coordinators("a")[0], bank.table, put("a", "busy"));
-        bank.world.run_us(300);
-    }
-    assert_eq!(bank.values_of(request)[1], "old");
-
-    bank.world.set_peer_version(node(3), 7);
-    bank.world.run_ms(100);
-    put_both(&mut bank, node(1), "new");
-}
-
-#[test]
 fn a_node_that_is_stopping_finishes_its_calls_and_the_others_go_on_without_it() {
     for stopping in [1, 2, 3].map(node) {
         let mut bank = Bank::opened(5);

@@ -71,7 +71,7 @@ impl<O: Clone> RecordConsensus<O> {
             // still be decided, so the record in force must not refuse the change.
             let is_judged = change.possible_in == Some(record.epoch);
             if !is_judged && (at == 0 || change.is_proposed) {
-                match change.next_record(record, record, self.may_keep_quotas) {
+                match change.next_record(record, record) {
                     Ok(Some(_)) => self.changes[at].possible_in = Some(record.epoch),
                     Ok(None) => {}
                     Err(_) if change.is_table_changed(record, self.newest()) => {}
@@ -108,7 +108,7 @@ impl<O: Clone> RecordConsensus<O> {
             }
             // A change that does not fit is left out. It gets its result from a later record, when it is the first one.
             let draft = next.as_ref().unwrap_or(record);
-            if let Ok(Some(with_change)) = change.next_record(record, draft, self.may_keep_quotas) {
+            if let Ok(Some(with_change)) = change.next_record(record, draft) {
                 change.on_proposed(record.epoch, &with_change);
                 next = Some(with_change);
             }

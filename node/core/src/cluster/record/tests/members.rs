@@ -186,27 +186,6 @@ fn a_voter_finishes_the_version_that_it_has_accepted_if_the_proposer_is_gone() {
 }
 
 #[test]
-fn a_voter_finishes_the_first_change_of_members_too() {
-    let next = after(&record(1), &join(4));
-    let mut voter = voter_with(&record(1));
-    deliver(&mut voter, 2, Box::new(Accept { ballot: ballot(5, 2), record: next.clone() }));
-    save(&mut voter, Ok(()));
-    let due = voter.next_deadline().expect("it waits for the decision");
-    let mut effects = Effects::new();
-    voter.on_deadline(due, &mut effects);
-    assert_eq!(proposed(&mut voter, &messages(effects)).record, next);
-}
-
-#[test]
-fn before_the_first_change_of_members_a_voter_does_not_propose_what_it_has_accepted() {
-    let mut voter = voter_with(&record(1));
-    let next = as_version(&record(1), 2);
-    deliver(&mut voter, 2, Box::new(Accept { ballot: ballot(5, 2), record: next }));
-    assert_eq!(save(&mut voter, Ok(())).len(), 1);
-    assert_eq!(voter.next_deadline(), None);
-}
-
-#[test]
 fn a_new_table_gets_replicas_on_members_that_stay() {
     let mut record = after(&record(1), &join(4));
     record.owners.iter_mut().for_each(|row| row.truncate(1));

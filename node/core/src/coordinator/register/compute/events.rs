@@ -12,10 +12,8 @@ use quoit_storage::version::{
 };
 
 use super::{Basis, Computed, Outcome, Verdict, has_expired};
-use crate::cluster::Cluster;
 use crate::coordinator::register::Upkeep;
 use crate::messages::decision::Decision;
-use crate::messages::handshake::RULES_SINCE;
 use crate::messages::lane::LaneState;
 
 /// A write is refused while the outbox has this many events.
@@ -37,25 +35,14 @@ pub(in super::super) enum Bookkeeping<'a> {
     /// The key is the decision of a transaction. It has a stamp, and is due until it is finished.
     Decision { is_retired: bool },
     /// The key is in a tracked table.
-    Events { table: &'a Table, epoch: Epoch, ring_key: RingKey, has_old_member: bool },
+    Events { table: &'a Table, epoch: Epoch, ring_key: RingKey },
 }
 
 impl<'a> Bookkeeping<'a> {
     /// The bookkeeping for the key with this sort key, under the record of an attempt.
-    pub(in super::super) fn of(
-        record: &ClusterRecord,
-        table: &'a Table,
-        sort: &[u8],
-        cluster: &Cluster,
-    ) -> Self {
+    pub(in super::super) fn of(record: &ClusterRecord, table: &'a Table, sort: &[u8]) -> Self {
         if table.is_tracked() {
-            let has_old_member = !cluster.has_none_before(RULES_SINCE);
-            return Self::Events {
-                table,
-                epoch: record.epoch,
-                ring_key: record.ring_key,
-                has_old_member,
-            };
+            return Self::Events { table, epoch: record.epoch, ring_key: record.ring_key };
         }
         if record.is_of_decisions(table) {
             return Self::Decision { is_retired: record.is_retired(table) };
@@ -85,10 +72,8 @@ impl<'a> Bookkeeping<'a> {
     }
 
     fn wants_events(self) -> bool {
-        let Self::Events { table, epoch, has_old_member, .. } = self else { return false };
-        // A coordinator of an earlier release keeps former rows only in events.
-        (has_old_member && self.indexes().next().is_some())
-            || table.tracking.as_ref().is_some_and(|tracking| tracking.wants_events(epoch))
+        let Self::Events { table, epoch, .. } = self else { return false };
+        table.tracking.as_ref().is_some_and(|tracking| tracking.wants_events(epoch))
     }
 
     /// The indexes that follow the writes of this round.

@@ -1,23 +1,18 @@
 //! Under which records and configuration numbers an exchange continues.
 //!
-//! - **Without a [layout](quoit_ring::layout)**, both replicas must follow the same version of the cluster record for
-//!   each step, because the record decides which virtual nodes they share. A new version does not end the exchange if
-//!   the two still share the same virtual nodes: messages are sent again until both follow it. Otherwise frequent
-//!   changes of tables would end every exchange early, and some virtual nodes would never be compared.
-//! - **With a layout**, there may be a new version every second, while members join or leave. So each virtual node has
-//!   to have the same configuration number at both replicas instead, from the comparison of the roots to the last step.
-//!   If the number changes, only the job of this virtual node ends, and nothing is reported for it.
+//! There may be a new version of the record every second, while members join or leave. So the two replicas need not follow the same
+//! one. Each virtual node must have the same configuration number at both instead, from the comparison of the roots to the last step.
+//! If the number changes, only the job of this virtual node ends, and nothing is reported for it.
 
-use quoit_ring::{ClusterRecord, ConfigurationNumber, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, ConfigurationNumber, VnodeIndex};
 
 use super::Exchange;
+use crate::repair::anti_entropy::ExchangeContext;
 use crate::repair::anti_entropy::job::Failure;
-use crate::repair::anti_entropy::{ExchangeContext, shared_vnodes};
 use crate::turn::Turn;
 
 impl Exchange {
-    /// Continues under the record in force. Fails if the two replicas do not share the same virtual nodes any more. With
-    /// a layout, it ends the jobs of virtual nodes with a new configuration number instead.
+    /// Continues under the record in force. Ends the jobs of virtual nodes with a new configuration number.
     pub(super) fn follow_record(
         &mut self,
         context: &mut ExchangeContext<'_>,
@@ -32,22 +27,14 @@ impl Exchange {
         if record.epoch == self.epoch {
             return Ok(());
         }
-        if self.has_layout {
-            let is_outdated = |vnode: &VnodeIndex| !self.is_current(*vnode, record);
-            let outdated: Vec<VnodeIndex> = self.jobs.keys().copied().filter(is_outdated).collect();
-            outdated.into_iter().for_each(|vnode| self.end_job(vnode, context));
-        } else {
-            let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-            let shared = shared_vnodes(record, placement, turn.cluster.replica(), self.peer);
-            if record.layout.is_some() || shared != self.shared {
-                return Err(Failure::OtherRecord);
-            }
-        }
+        let is_outdated = |vnode: &VnodeIndex| !self.is_current(*vnode, record);
+        let outdated: Vec<VnodeIndex> = self.jobs.keys().copied().filter(is_outdated).collect();
+        outdated.into_iter().for_each(|vnode| self.end_job(vnode, context));
         self.epoch = record.epoch;
         Ok(())
     }
 
-    /// The configuration number under which a virtual node is compared; `None` without a layout.
+    /// The configuration number under which a virtual node is compared; `None` unless the two replicas share it.
     pub(super) fn configuration(&self, vnode: VnodeIndex) -> Option<ConfigurationNumber> {
         let at = self.shared.binary_search(&vnode).ok()?;
         self.configurations.get(at).copied()

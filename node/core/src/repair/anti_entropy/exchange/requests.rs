@@ -9,7 +9,7 @@ use crate::event::{Effect, StorageRequest};
 use crate::messages::peer::{PeerMessage, Refusal, RepairHead};
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::PendingRequest;
-use crate::repair::anti_entropy::{ExchangeContext, JOURNAL_SINCE, STEP_MS, ask_storage_step};
+use crate::repair::anti_entropy::{ExchangeContext, STEP_MS, ask_storage_step};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -109,7 +109,7 @@ impl Exchange {
     }
 
     /// The peer has refused a message for the moment: it is sent again after [`RESEND_MS`]. The exchange fails if that
-    /// goes on for longer than [`STEP_MS`]. With a layout, only the job ends whose virtual node has different configuration
+    /// goes on for longer than [`STEP_MS`]. Only the job ends whose virtual node has different configuration
     /// numbers at the two.
     pub(super) fn on_temporary_refusal(
         &mut self,
@@ -119,14 +119,12 @@ impl Exchange {
         turn: &mut Turn<'_>,
     ) -> Result<(), Failure> {
         let is_other_record = refusal == Refusal::WrongConfiguration;
-        let may_decline = turn.cluster.liveness.speaks(self.peer, JOURNAL_SINCE);
         let Some(pending) = self.pending_of(requester) else {
             return self.begin_work(context, turn);
         };
         if let Requester::Job(vnode) = requester
             && !is_other_record
             && pending.sent.as_ref().is_some_and(may_be_declined)
-            && may_decline
         {
             self.stand_back(vnode, turn);
             return self.begin_work(context, turn);
@@ -135,7 +133,7 @@ impl Exchange {
             return Ok(());
         }
         match requester {
-            Requester::Job(vnode) if self.has_layout && is_other_record => {
+            Requester::Job(vnode) if is_other_record => {
                 self.end_job(vnode, context);
                 self.begin_work(context, turn)
             }

@@ -9,7 +9,6 @@ use super::{Exchange, Requester};
 use crate::event::StorageRequest;
 use crate::messages::peer::{CompareRoots, DifferingRoots};
 use crate::repair::anti_entropy::job::{Failure, JobResult};
-use crate::repair::anti_entropy::removal::ANNOUNCED_SINCE;
 use crate::repair::anti_entropy::{ExchangeContext, ROOTS_MAX, Wanted, shared_vnodes};
 use crate::turn::Turn;
 
@@ -40,10 +39,8 @@ impl Exchange {
             return;
         };
         self.shared = shared_vnodes(record, *placement, turn.cluster.replica(), self.peer);
-        if self.has_layout {
-            let number = |vnode: &VnodeIndex| record.configuration(*vnode);
-            self.configurations = self.shared.iter().map(number).collect();
-        }
+        let number = |vnode: &VnodeIndex| record.configuration(*vnode);
+        self.configurations = self.shared.iter().map(number).collect();
         let count = |first| ROOTS_MAX.min(self.shared.len() - first);
         let firsts = (0..self.shared.len()).step_by(ROOTS_MAX);
         self.chunks = match self.wanted.and_then(|wanted| wanted.vnode) {
@@ -83,13 +80,10 @@ impl Exchange {
         let distrusted = vnodes.filter(|(_, root)| !root.is_trusted);
         self.distrusted = distrusted.map(|(vnode, _)| *vnode).collect();
         let root = |root: Root| (root.floor, root.hash);
-        // Empty without a layout.
         let numbers = self.configurations.iter().skip(first).copied();
         let numbered = self.shared[first..first + count].iter().copied().zip(numbers);
-        let removal =
-            context.removal.filter(|_| turn.cluster.liveness.speaks(self.peer, ANNOUNCED_SINCE));
         let giving_up =
-            removal.map(|it| it.announced(&self.shared[first..first + count], self.since));
+            context.removal.map(|it| it.announced(&self.shared[first..first + count], self.since));
         let message = CompareRoots {
             head: self.head(Requester::Roots, turn),
             first: u32::try_from(first).unwrap_or(u32::MAX),

@@ -15,7 +15,7 @@ use super::Exchange;
 use crate::messages::peer::{PeerMessage, Push, Reconcile};
 use crate::repair::anti_entropy::job::{FIRST_ITEMS, bytes_of_row};
 use crate::repair::anti_entropy::serve::ExchangeRequest;
-use crate::repair::anti_entropy::{AntiEntropy, ExchangeContext, JOURNAL_SINCE};
+use crate::repair::anti_entropy::{AntiEntropy, ExchangeContext};
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -42,7 +42,7 @@ pub(super) fn may_be_declined(message: &PeerMessage) -> bool {
 }
 
 impl AntiEntropy {
-    /// Whether to refuse a step of a peer's exchange. Moves and older nodes would only repeat it.
+    /// Whether to refuse a step of a peer's exchange. Moves would only repeat it.
     pub(crate) fn declines(
         &self,
         from: NodeId,
@@ -60,7 +60,6 @@ impl AntiEntropy {
                 && exchange.jobs.get(&vnode).map_or(0, |(job, _)| job.gained) >= gained_min
         };
         self.peers.values().flat_map(|peer| &peer.exchange).any(fetches)
-            && turn.cluster.liveness.speaks(from, JOURNAL_SINCE)
             && turn
                 .cluster
                 .record()

@@ -18,22 +18,11 @@ use crate::repair::anti_entropy::CHANGES_BYTES_MAX;
 const GROWTH: usize = 8;
 /// Size of the first list, which waits for no rate limit.
 const FIRST_BYTES: usize = CHANGES_BYTES_MAX / (GROWTH * GROWTH);
-/// If one in this many leaves differs at a peer without a journal, all from the first to the last of them are compared.
-const DENSE_SHARE: usize = 8;
 
 impl Job {
     /// All leaves that differ are known.
     pub(super) fn on_walked(&mut self, context: &JobContext<'_>) -> Step {
-        if context.has_journal {
-            return self.list_changes(FIRST_BYTES, context);
-        }
-        // Such a peer needs a round trip for each range. If there are many, to read the leaves between them costs less.
-        if let (Some(&low), Some(&high)) = (self.leaves.first(), self.leaves.last())
-            && self.leaves.len() >= leaves_of(context.record.vnodes, self.vnode).len() / DENSE_SHARE
-        {
-            self.leaves.extend(low..high);
-        }
-        self.begin_ranges(context)
+        self.list_changes(FIRST_BYTES, context)
     }
 
     fn list_changes(&mut self, bytes_max: usize, context: &JobContext<'_>) -> Step {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{KeySpan, MutationOutcome, Range, Row, Survey};
+use quoit_storage::store::{KeySpan, MutationOutcome, Range, Row, Saving, Survey};
 
 use super::{Failure, Job, JobContext, JobResult, Role, State, Step, bytes_of_row};
 use crate::event::StorageRequest;
@@ -49,7 +49,7 @@ pub(super) struct Merging {
 impl Job {
     /// Reads the digests of the next part of the ranges. After the last one the job is done.
     pub(super) fn survey(&mut self, context: &JobContext<'_>) -> Step {
-        self.part_count = if context.has_journal { self.items_max } else { 1 };
+        self.part_count = self.items_max;
         let Some(((from, to), parts)) = self.step_range() else {
             if !self.leaves.is_empty() {
                 return self.continue_search(context);
@@ -129,9 +129,7 @@ impl Job {
             to: to.clone(),
             items: survey.items.iter().map(|(_, digest)| *digest).collect(),
             bytes_max: u32::try_from(context.bytes_max).unwrap_or(u32::MAX),
-            is_refill: context
-                .has_journal
-                .then_some(self.role == Role::Owner && !survey.is_trusted),
+            is_refill: Some(self.role == Role::Owner && !survey.is_trusted),
             parts,
             newest: None,
         };
@@ -267,7 +265,7 @@ impl Job {
             return Ok(self.gather(to_push, context));
         }
         self.state = State::Merging(Merging { merged, to_push });
-        Ok(Step::Storage(StorageRequest::ApplyMany { mutations, saving: context.saving }))
+        Ok(Step::Storage(StorageRequest::ApplyMany { mutations, saving: Saving::Ingested }))
     }
 
     /// The peer's rows were merged here. Where the result is not what the peer has sent, the peer needs it too.

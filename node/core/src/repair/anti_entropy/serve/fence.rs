@@ -1,4 +1,4 @@
-//! Which requests are served while members join and leave: under a record with a [layout](quoit_ring::layout).
+//! Which requests are served while the record changes.
 //!
 //! There may be a new version of the record every second, so the two nodes need not follow the same one. Instead:
 //!
@@ -59,7 +59,7 @@ pub(super) fn admit_roots(
     message: CompareRoots,
 ) -> Result<StorageRequest, NotServed> {
     let CompareRoots { head, roots, vnodes, .. } = message;
-    // Without virtual nodes, the peer follows a record without a layout.
+    // Without virtual nodes, the peer runs the previous release, and does not follow the reshaped record yet.
     if vnodes.is_empty() || is_behind(record, &head) {
         return Err(NotServed::OtherRecord);
     }
@@ -134,9 +134,7 @@ pub(super) fn check_handed_over(
 mod tests {
     use bytes::Bytes;
     use quoit_ring::layout::{Layout, Move};
-    use quoit_ring::{
-        ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member, ShardId, TableId,
-    };
+    use quoit_ring::{ConfigurationNumber, ConflictPolicy, Epoch, HybridTime, Member, TableId};
     use quoit_storage::layout::StoredKey;
     use quoit_storage::store::PlacementSet;
 
@@ -184,9 +182,8 @@ mod tests {
     #[test]
     fn a_step_is_served_under_the_same_configuration_number_whatever_the_epochs_are() {
         for record in [record(false), record(true)] {
-            let admit = |own, request: ExchangeRequest| {
-                request.admit(&record, (own, ShardId::WHOLE), LEARNER, |_| None)
-            };
+            let admit =
+                |own, request: ExchangeRequest| request.admit(&record, own, LEARNER, |_| None);
             assert!(matches!(admit(OWN, nodes(5, VNODE)), Ok(StorageRequest::CompareNodes { .. })));
             assert!(matches!(admit(OWN, nodes(4, VNODE)), Err(NotServed::OtherRecord)));
             assert!(matches!(admit(LEARNER, nodes(5, VNODE)), Err(NotServed::OtherRecord)));
@@ -222,9 +219,8 @@ mod tests {
                     vnodes: vec![(VNODE, ConfigurationNumber(5))],
                     giving_up: Vec::new(),
                 };
-                [ExchangeRequest::Roots(roots), nodes(5, VNODE)].map(|request| {
-                    request.admit(record, (OWN, ShardId::WHOLE), NodeId(2), |_| None).is_ok()
-                })
+                [ExchangeRequest::Roots(roots), nodes(5, VNODE)]
+                    .map(|request| request.admit(record, OWN, NodeId(2), |_| None).is_ok())
             };
             assert_eq!(admit(&record), [is_served; 2]);
             record.epoch = head(5).epoch;
@@ -239,7 +235,7 @@ mod tests {
             let roots = roots.into_iter().map(|hash| (HybridTime::ZERO, hash)).collect();
             let message =
                 CompareRoots { head: head(5), first: 0, roots, vnodes, giving_up: Vec::new() };
-            ExchangeRequest::Roots(message).admit(&record, (OWN, ShardId::WHOLE), LEARNER, |_| None)
+            ExchangeRequest::Roots(message).admit(&record, OWN, LEARNER, |_| None)
         };
         for (number, expected) in [(5, 7), (4, !7), (6, !7)] {
             let Ok(StorageRequest::CompareRoots { vnodes, theirs, .. }) =
@@ -263,7 +259,7 @@ mod tests {
         let push = |from, authority, distrust: Option<Distrust>| {
             let rows = vec![row(&record, 2)];
             let message = Push { head: head(5), vnode: VNODE, authority, rows };
-            ExchangeRequest::Push(message).admit(&record, (OWN, ShardId::WHOLE), from, |_| distrust)
+            ExchangeRequest::Push(message).admit(&record, OWN, from, |_| distrust)
         };
         let of_others = Distrust::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
         assert!(push(LEARNER, None, None).is_ok());
@@ -283,7 +279,7 @@ mod tests {
         let push = Push { head: head(5), vnode: VNODE, authority: None, rows: rows.clone() };
         let hand_over = HandOver { head: head(5), rows };
         for request in [ExchangeRequest::Push(push), ExchangeRequest::HandOver(hand_over)] {
-            let admitted = request.admit(&record, (OWN, ShardId::WHOLE), NodeId(2), |_| None);
+            let admitted = request.admit(&record, OWN, NodeId(2), |_| None);
             assert!(matches!(admitted, Err(NotServed::OtherRecord)));
         }
     }
@@ -295,12 +291,8 @@ mod tests {
         {
             let record = record(is_joint);
             let message = HandOver { head: head(4), rows: vec![row(&record, 2)] };
-            let admitted = ExchangeRequest::HandOver(message).admit(
-                &record,
-                (own, ShardId::WHOLE),
-                NodeId(2),
-                |_| None,
-            );
+            let admitted =
+                ExchangeRequest::HandOver(message).admit(&record, own, NodeId(2), |_| None);
             assert_eq!(admitted.is_ok(), is_taken, "{own}");
         }
     }

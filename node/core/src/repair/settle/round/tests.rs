@@ -135,7 +135,7 @@ fn with_a_sloppy_table_every_member_promises_and_hands_over_writes_of_other_memb
 }
 
 #[test]
-fn a_round_ends_with_a_change_of_owners_a_lost_disk_and_without_tables() {
+fn a_round_ends_with_a_lost_disk_and_without_tables() {
     let first = record(&[(3, false)]);
     let mut next = first.clone();
     change(&mut next, &[(3, false)]);
@@ -143,11 +143,9 @@ fn a_round_ends_with_a_change_of_owners_a_lost_disk_and_without_tables() {
     assert!(goes_on(&next));
     let mut without_tables = next.clone();
     without_tables.tables.clear();
-    let mut with_other_owners = next.clone();
-    with_other_owners.configurations[0].0 += 1;
     let mut with_a_loss = next;
     with_a_loss.set_incarnation(NodeId(2), 9);
-    for record in [without_tables, with_other_owners, with_a_loss] {
+    for record in [without_tables, with_a_loss] {
         assert!(!goes_on(&record));
     }
 }

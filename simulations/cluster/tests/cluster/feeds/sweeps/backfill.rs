@@ -6,21 +6,14 @@ use quoit_core::peer::PeerMessage;
 use super::*;
 
 #[test]
-fn a_backfill_rewrites_no_item_unless_a_member_is_old() {
-    for has_old_member in [false, true] {
-        let mut world = World::unstarted(1, 3);
-        if has_old_member {
-            world.set_peer_version(node(3), 7);
-        }
-        world.ids().into_iter().for_each(|id| world.start(id));
-        let mut it = registers(world);
-        write_documents(&mut it, 20);
-        let before = it.world.sets(node(1), it.table);
-        track(&mut it, node(1), index("a"));
-        finish_sweeps(&mut it);
-        assert_eq!(check_indexes(&mut it), 20);
-        assert_eq!(it.world.sets(node(1), it.table) != before, has_old_member);
-    }
+fn a_backfill_rewrites_no_item() {
+    let mut it = registers(World::new(1, 3));
+    write_documents(&mut it, 20);
+    let before = it.world.sets(node(1), it.table);
+    track(&mut it, node(1), index("a"));
+    finish_sweeps(&mut it);
+    assert_eq!(check_indexes(&mut it), 20);
+    assert_eq!(it.world.sets(node(1), it.table), before);
 }
 
 #[test]

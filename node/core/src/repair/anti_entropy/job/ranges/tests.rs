@@ -1,5 +1,4 @@
 use quoit_ring::{TableId, VnodeIndex};
-use quoit_storage::store::Saving;
 
 use super::*;
 use crate::messages::peer::RepairHead;
@@ -32,7 +31,7 @@ fn context(record: &ClusterRecord) -> JobContext<'_> {
         deadline_ms: 1_000,
         configuration: None,
     };
-    JobContext { record, head, bytes_max: 1_000, has_journal: true, saving: Saving::Usual }
+    JobContext { record, head, bytes_max: 1_000 }
 }
 
 fn key(record: &ClusterRecord, table: u32) -> StoredKey {

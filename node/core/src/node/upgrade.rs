@@ -1,0 +1,44 @@
+//! The gate of an upgrade: what this release has added waits while a member may run the previous one (`internals/compatibility.md`).
+//!
+//! A new cluster of new nodes is [upgraded](quoit_ring::ClusterRecord::is_upgraded) from its first record on. Any other cluster passes the
+//! gate with the first use of a new feature. Until then, members can go back to the previous release.
+
+use quoit_protocol::{Failure, FailureCode};
+use quoit_ring::NodeId;
+
+use super::NodeCore;
+use crate::cluster::Cluster;
+use crate::messages::operation::not_done;
+
+impl Cluster {
+    /// Whether a member ran the previous release when it was last connected. This is enough for what is not stored in the record.
+    pub(crate) fn has_previous_release(&self) -> bool {
+        self.liveness.of_previous_release().any(|node| self.is_member(node))
+    }
+}
+
+impl NodeCore {
+    /// Why the record must not be upgraded yet. A member of the previous release could follow no later record, and the release of a
+    /// member that is away is unknown. The texts name the feature, in the plural and in the singular.
+    pub(super) fn upgrade_refusal(&self, things: &str, thing: &str) -> Option<Failure> {
+        let record = self.record().filter(|record| !record.is_upgraded())?;
+        let (own, liveness) = (self.cluster.own(), &self.cluster.liveness);
+        let is_upgraded = |node: NodeId| {
+            liveness.is_connected(node) && liveness.of_previous_release().all(|it| it != node)
+        };
+        let mut members = self.cluster.consensus.members();
+        let node = members.find(|it| *it != own && !record.is_dead(*it) && !is_upgraded(*it))?;
+        Some(if liveness.is_connected(node) {
+            let reason = format!(
+                "{node} runs an older version, which cannot read {things} in the cluster record: upgrade it first"
+            );
+            not_done(FailureCode::Invalid, reason)
+        } else {
+            let reason = format!(
+                "{node} cannot be reached, and the first {thing} in the cluster record needs all members: start \
+                 {node}, or remove it"
+            );
+            not_done(FailureCode::Unavailable, reason)
+        })
+    }
+}
