@@ -1,6 +1,9 @@
 //! Writes the XML of answers. All text passes [`Document::text`], so a user's text never becomes markup.
 
-use std::fmt::{self, Display, Write};
+use std::fmt::Display;
+
+use quick_xml::Writer;
+use quick_xml::events::{BytesEnd, BytesRef, BytesStart, BytesText, Event};
 
 /// The beginning of each document.
 pub(crate) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
@@ -10,30 +13,33 @@ const HIDDEN_START: &str = "<?quoit ";
 const HIDDEN_END: &str = " quoit?>";
 
 /// A document that is being written, without its declaration.
-#[derive(Debug)]
 pub(crate) struct Document {
     root: &'static str,
-    text: String,
+    writer: Writer<Vec<u8>>,
 }
-
-/// Writes characters as text.
-struct Escaping<'a>(&'a mut String);
 
 impl Document {
     pub(crate) fn new(root: &'static str) -> Self {
         // The SDKs find the code of an error only without a namespace.
-        let text = if root == "Error" {
-            "<Error>".to_owned()
-        } else {
-            format!("<{root} xmlns=\"{NAMESPACE}\">")
-        };
-        Self { root, text }
+        let namespace = (root != "Error").then_some(("xmlns", NAMESPACE));
+        let mut document = Self { root, writer: Writer::new(Vec::new()) };
+        document.write(Event::Start(BytesStart::new(root).with_attributes(namespace)));
+        document
     }
 
     /// Adds an element with text.
     pub(crate) fn text(&mut self, name: &'static str, value: impl Display) -> &mut Self {
+        // `quick-xml` does not escape control characters. S3 writes references for them, although XML 1.0 forbids most of them in
+        // any form. Clients ask for `encoding-type=url` to avoid them.
+        let is_control = |it| matches!(it, '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}');
         self.element(name, |it| {
-            write!(Escaping(&mut it.text), "{value}").expect("a string takes any text")
+            for piece in value.to_string().split_inclusive(is_control) {
+                it.write(Event::Text(BytesText::new(piece.trim_end_matches(is_control))));
+                if let Some(control) = piece.chars().last().filter(|last| is_control(*last)) {
+                    let reference = format!("#x{:X}", u32::from(control));
+                    it.write(Event::GeneralRef(BytesRef::new(reference)));
+                }
+            }
         })
     }
 
@@ -52,18 +58,19 @@ impl Document {
         tag: &'static str,
         fill: impl FnOnce(&mut Self) -> T,
     ) -> &mut Self {
-        self.text.extend(["<", tag, ">"]);
+        let name = tag.split(' ').next().unwrap_or(tag);
+        self.write(Event::Start(BytesStart::from_content(tag, name.len())));
         fill(self);
-        self.text.extend(["</", tag.split(' ').next().unwrap_or(tag), ">"]);
+        self.write(Event::End(BytesEnd::new(name)));
         self
     }
 
     /// Adds elements that only a reader of the [`Document::revealed`] text sees. For the parts of a stored setting that would make an
     /// earlier release ignore the whole setting. Calls must not be nested.
     pub(crate) fn hidden(&mut self, fill: impl FnOnce(&mut Self)) {
-        self.text.push_str(HIDDEN_START);
+        self.writer.get_mut().extend(HIDDEN_START.as_bytes());
         fill(self);
-        self.text.push_str(HIDDEN_END);
+        self.writer.get_mut().extend(HIDDEN_END.as_bytes());
     }
 
     /// A stored document with its hidden elements as ordinary ones.
@@ -76,23 +83,30 @@ impl Document {
         self.element(tag, |it| _ = it.text("ID", "quoit").text("DisplayName", "quoit"))
     }
 
-    pub(crate) fn finish(self) -> String {
-        self.text + "</" + self.root + ">"
+    pub(crate) fn finish(mut self) -> String {
+        self.write(Event::End(BytesEnd::new(self.root)));
+        String::from_utf8(self.writer.into_inner()).expect("only text was written")
+    }
+
+    fn write(&mut self, event: Event<'_>) {
+        self.writer.write_event(event).expect("a vector takes any bytes");
     }
 }
 
-impl Write for Escaping<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        text.chars().try_for_each(|character| match character {
-            '&' => self.0.write_str("&amp;"),
-            '<' => self.0.write_str("&lt;"),
-            '>' => self.0.write_str("&gt;"),
-            '"' => self.0.write_str("&quot;"),
-            // As in S3, although XML 1.0 forbids most of them in any form. Clients ask for `encoding-type=url` to avoid them.
-            '\0'..='\u{1f}' | '\u{fffe}' | '\u{ffff}' => {
-                write!(self.0, "&#x{:X};", u32::from(character))
-            }
-            _ => self.0.write_char(character),
-        })
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn markup_and_control_characters_are_escaped() {
+        let mut document = Document::new("Error");
+        document
+            .text("Key", "<é>&\"'\0\r\na\u{ffff}")
+            .element("A b=\"c\"", |it| _ = it.text("D", ""));
+        assert_eq!(
+            document.finish(),
+            "<Error><Key>&lt;é&gt;&amp;&quot;&apos;&#x0;&#xD;&#xA;a&#xFFFF;</Key><A b=\"c\"><D></D></A></Error>"
+        );
+        assert_eq!(Document::new("A").finish(), format!("<A xmlns=\"{NAMESPACE}\"></A>"));
     }
 }
