@@ -2,6 +2,9 @@
 //!
 //! Quotes follow RFC 4180. Where that says nothing, a quote in the middle of a field is an ordinary byte, and spaces may surround a
 //! quoted field. Backslash escapes are those of `cqlsh`, MySQL and PostgreSQL's text format, and hold inside and outside of quotes.
+//!
+//! `csv-core` cannot do this work. It knows escapes only inside quotes, reads `\n` as `n`, takes a quote after a space as an ordinary
+//! byte, and reports neither an open quote nor text after a closing one. Each of these would store a wrong key without an error.
 
 use std::borrow::Cow;
 
