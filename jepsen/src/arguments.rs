@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use quoit_admin::{parse_duration, parse_whole_seconds};
 use quoit_client::Level;
 
 use crate::checker::Model;
@@ -60,7 +61,7 @@ pub(crate) struct TestArguments {
     #[arg(long, default_value = "none")]
     pub(crate) nemesis: Nemesis,
     /// Duration of the test in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = |text: &str| parse_whole_seconds(text, 1..=TIME_MAX))]
     pub(crate) time: u64,
     /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade, disk-hang and failing directories, 3 in each of several datacenters, otherwise 5].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
@@ -69,7 +70,7 @@ pub(crate) struct TestArguments {
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(DATACENTERS_MAX)))]
     pub(crate) datacenters: u16,
     /// What is added to each round trip between datacenters, in milliseconds [default: 40].
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u16).range(0..=i64::from(DISTANCE_MS_MAX)))]
+    #[arg(long, value_name = "MS", value_parser = parse_distance)]
     pub(crate) distance: Option<u16>,
     /// The level of all reads and writes [default: quorum]. At local-quorum, each key belongs to one datacenter.
     #[arg(long, value_name = "LEVEL")]
@@ -100,7 +101,7 @@ pub(crate) struct TestArguments {
 #[derive(Debug, Args)]
 pub(crate) struct AllArguments {
     /// Duration of all tests together, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3_600, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3_600, value_parser = |text: &str| parse_whole_seconds(text, 1..=TIME_MAX))]
     pub(crate) time: u64,
     /// Run only the first tests of the matrix, which find most bugs.
     #[arg(long, value_name = "COUNT")]
@@ -131,7 +132,7 @@ pub(crate) struct AllArguments {
 #[derive(Debug, Args)]
 pub(crate) struct PlantedArguments {
     /// Maximum duration of the search for each bug, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 90, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 90, value_parser = |text: &str| parse_whole_seconds(text, 1..=TIME_MAX))]
     pub(crate) time: u64,
     /// Plant only this bug (may be repeated).
     #[arg(long, value_name = "BUG")]
@@ -150,7 +151,7 @@ pub(crate) struct StoriesArguments {
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=i64::from(STORIES)))]
     pub(crate) only: Option<u8>,
     /// Duration of the stories 5 and 6, in seconds. Each fault occurs at least once. The use of resources is judged from 8400 on.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=TIME_MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = |text: &str| parse_whole_seconds(text, 1..=TIME_MAX))]
     pub(crate) time: u64,
     /// Seed of the random choices in the stories 5 and 6 [default: random, and printed].
     #[arg(long)]
@@ -196,4 +197,11 @@ fn parse_rate(text: &str) -> Result<f64, String> {
     } else {
         Err(format!("choose from above 0 to {RATE_MAX}"))
     }
+}
+
+/// Parses a duration or a bare number of milliseconds, and returns milliseconds.
+fn parse_distance(text: &str) -> Result<u16, String> {
+    let ms = text.parse().ok().or_else(|| parse_duration(text).ok()?.as_millis().try_into().ok());
+    ms.filter(|ms| *ms <= DISTANCE_MS_MAX)
+        .ok_or_else(|| format!("write milliseconds from 0ms to {DISTANCE_MS_MAX}ms, such as 40ms"))
 }

@@ -11,7 +11,8 @@ mod schedule;
 mod show;
 
 use clap::{Args, Subcommand};
-use quoit_backup::{Period, inventory, parse_name, verify};
+use quoit_admin::{duration_text, parse_duration, parse_whole_seconds};
+use quoit_backup::{inventory, parse_name, verify};
 use quoit_cli::{CommandError, ConnectionOptions, Consent, Output, Progress};
 use quoit_client::Client;
 use quoit_protocol::backup::{Inspection, Inventory};
@@ -19,6 +20,9 @@ use quoit_ring::backup::{BackupPolicy, BackupTime};
 
 use bucket::{BucketOptions, blocking, failure, parse_destination, patient};
 use cluster::{Answers, inspect_through_any};
+
+/// Maximum of `--every` and `--keep`: 100 years.
+const PERIOD_SECONDS_MAX: u64 = 36_525 * 86_400;
 
 /// Schedule, list and verify backups to object storage (S3).
 ///
@@ -61,17 +65,28 @@ enum Action {
 #[derive(Debug, Args)]
 struct ScheduleArguments {
     /// The time between two backups, such as 6h or "1 day".
-    #[arg(long, value_name = "TIME")]
-    every: Period,
+    #[arg(long, value_name = "TIME", value_parser = parse_period)]
+    every: u64,
     /// The age at which a backup is deleted, provided that a later one is complete, such as 7d.
-    #[arg(long, value_name = "TIME")]
-    keep: Period,
+    #[arg(long, value_name = "TIME", value_parser = parse_period)]
+    keep: u64,
     /// The bucket and a folder in it.
     // A text, because clap would repeat a wrong value, which may contain credentials.
     #[arg(long, value_name = "s3://BUCKET/PREFIX")]
     to: String,
     #[command(flatten)]
     consent: Consent,
+}
+
+/// Parses `--every` or `--keep`, and returns seconds.
+fn parse_period(text: &str) -> Result<u64, String> {
+    // A unit is required: `--keep 30`, meant as days, would delete the backups.
+    parse_duration(text).map_err(|error| error.to_string())?;
+    parse_whole_seconds(text, 1..=PERIOD_SECONDS_MAX)
+}
+
+fn period_text(seconds: u64) -> String {
+    duration_text(seconds.saturating_mul(1_000))
 }
 
 /// Where `list` and `verify` look.
@@ -115,7 +130,7 @@ pub async fn execute(
         Action::Schedule(ScheduleArguments { every, keep, to, consent }) => {
             let destination = parse_destination(to)?;
             let policy =
-                BackupPolicy { destination, interval_seconds: every.0, keep_seconds: keep.0 };
+                BackupPolicy { destination, interval_seconds: *every, keep_seconds: *keep };
             policy.check().map_err(|error| CommandError::BadInput(error.to_string()))?;
             with_client(options, async |client| {
                 schedule::set(client, policy, *consent, output).await
@@ -198,4 +213,17 @@ fn newest_complete(found: &[Inventory]) -> Result<BackupTime, CommandError> {
     let none =
         || CommandError::NotDone("no backup is complete: see `quoit backup list`".to_owned());
     complete.map(|backup| backup.time).max().ok_or_else(none)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_is_a_duration_of_whole_seconds_with_a_unit() {
+        assert_eq!(parse_period("daily"), Ok(86_400));
+        for text in ["30", "0h", "1.5s", "500ms", "6M", "99999w"] {
+            assert!(parse_period(text).is_err(), "{text}");
+        }
+    }
 }

@@ -22,6 +22,7 @@
 mod advice;
 pub mod command;
 mod durability;
+mod duration;
 mod feeds;
 pub mod fields;
 mod hints;
@@ -48,6 +49,9 @@ mod transaction;
 pub use advice::{advise_for, certificate_advice};
 pub use durability::{
     Assumptions, Durability, Exposure, LEFT_OUT, RateSource, RiskChanges, nines_text,
+};
+pub use duration::{
+    ParseDurationError, duration_text, parse_duration, parse_seconds, parse_whole_seconds,
 };
 pub use feeds::{event_kind_text, feed_json};
 pub use hints::{hint_json, hint_kind_text, hint_seconds_left};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use quoit_cli::{CommandError, LevelArguments};
+use quoit_cli::{CommandError, LevelArguments, parse_whole_seconds};
 use quoit_client::ConflictPolicy;
 
 use crate::arrivals::ArrivalKind;
@@ -126,7 +126,7 @@ pub struct BenchArguments {
         long,
         value_name = "SECONDS",
         conflicts_with = "operations",
-        value_parser = clap::value_parser!(u64).range(0..=3_600)
+        value_parser = |text: &str| parse_whole_seconds(text, 0..=3_600)
     )]
     warm_up: Option<u64>,
     /// Measure this many operations, instead of a time. There is no warm-up then.

@@ -4,7 +4,7 @@ mod objects;
 mod url;
 
 use clap::{Args, Subcommand};
-use quoit_admin::{ClusterView, bytes_text, count_text, quota_json};
+use quoit_admin::{ClusterView, bytes_text, count_text, duration_text, quota_json};
 use quoit_client::objects::{BucketError, BucketOptions, Code, ObjectError};
 use quoit_client::{Client, TableError, TableSizes};
 use quoit_ring::Table;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use self::objects::{ListArguments, RemoveArguments};
 pub(crate) use self::url::{SCHEME, Url};
 use crate::command;
-use crate::duration::{TimeToLive, compact};
+use crate::duration::TimeToLive;
 use crate::failure::{CommandError, one_line};
 use crate::output::{Output, note};
 use crate::render::Grid;
@@ -143,7 +143,8 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
             .map(|it| (count_text(it.live_keys), bytes_text(it.bytes)))
             .unzip();
         let code = table.code().map(|it| it.to_string());
-        let figures = [code, table.as_bucket().map(|it| compact(it.grace_ms)), objects, bytes];
+        let figures =
+            [code, table.as_bucket().map(|it| duration_text(it.grace_ms)), objects, bytes];
         grid.row(
             [table.name.clone(), table.replicas_text()]
                 .into_iter()

@@ -4,6 +4,7 @@ use clap::Args;
 use futures_util::future::join;
 use quoit_admin::{
     Assumptions, ClusterView, Durability, LEFT_OUT, RateSource, bytes_text, list_text, nines_text,
+    parse_duration,
 };
 use quoit_client::Client;
 use quoit_ring::ClusterRecord;
@@ -44,9 +45,11 @@ fn parse_share(text: &str) -> Result<f64, String> {
 }
 
 fn parse_hours(text: &str) -> Result<f64, String> {
-    let hours =
-        text.trim_end_matches('h').parse().ok().filter(|it| (0.01..=YEAR_HOURS).contains(it));
-    hours.ok_or_else(|| format!("write a number of hours from 0.01 to {YEAR_HOURS}"))
+    let hours = text.parse().or_else(|_| parse_duration(text).map(|it| it.as_secs_f64() / 3_600.0));
+    hours
+        .ok()
+        .filter(|it| (0.01..=YEAR_HOURS).contains(it))
+        .ok_or_else(|| format!("write a number of hours from 0.01 to {YEAR_HOURS}"))
 }
 
 pub(crate) async fn show(

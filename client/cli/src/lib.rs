@@ -70,7 +70,8 @@ use quoit_client::Throttling;
 
 // For commands in other packages.
 pub use quoit_admin::{
-    Shortage, advise_for, bytes_text, command, count_of, count_text, shortages, uptime_text,
+    Shortage, advise_for, bytes_text, command, count_of, count_text, parse_whole_seconds,
+    shortages, uptime_text,
 };
 
 pub use access::{AccessArguments, TokenArguments, change_access, restore_access};
@@ -86,7 +87,7 @@ pub use copy::CopyArguments;
 pub use definitions::Definitions;
 pub use disks::DisksArguments;
 pub use durability::DurabilityArguments;
-pub use duration::{ParseTimeToLiveError, TimeToLive};
+pub use duration::TimeToLive;
 pub use edit::EditArguments;
 pub use export::{ExportArguments, ExportFormat};
 pub use failure::CommandError;

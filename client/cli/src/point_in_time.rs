@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quoit_admin::{ClusterView, STATUS_PATIENCE, safe_text, stored_name};
+use quoit_admin::{
+    ClusterView, ParseDurationError, STATUS_PATIENCE, parse_duration, safe_text, stored_name,
+};
 use quoit_client::runtime::unless;
 use quoit_client::tracking::{ReplacingError, TrackingChange, WaitError, interim_name};
 use quoit_client::{Client, NewTable, TableChangeError, WallTime};
@@ -37,20 +39,23 @@ pub enum PointInTime {
 }
 
 impl FromStr for PointInTime {
-    type Err = &'static str;
+    type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const FORMS: &str =
             "write a time such as \"10 minutes ago\", \"1h30m ago\", 2027-01-03T09:30:00Z or now";
-        let text = Some(text.trim())
-            .filter(|it| it.len() <= TEXT_BYTES_MAX)
-            .ok_or(FORMS)?
-            .to_ascii_lowercase();
+        let written = Some(text.trim()).filter(|it| it.len() <= TEXT_BYTES_MAX).ok_or(FORMS)?;
+        let text = written.to_ascii_lowercase();
         if matches!(text.as_str(), "now" | "latest") {
             return Ok(Self::Latest);
         }
         if let Some(duration) = text.strip_suffix("ago") {
-            return humantime::parse_duration(duration.trim()).map(Self::Ago).map_err(|_| FORMS);
+            // The duration keeps its case, so that `M` is refused.
+            return match parse_duration(&written[..duration.len()]) {
+                Ok(duration) => Ok(Self::Ago(duration)),
+                Err(ParseDurationError::Form) => Err(FORMS.into()),
+                Err(error) => Err(error.to_string()),
+            };
         }
         let text = text.strip_suffix(" utc").map_or(text.clone(), |time| format!("{time}z"));
         match OffsetDateTime::parse(&text, &Rfc3339) {
@@ -60,9 +65,10 @@ impl FromStr for PointInTime {
             }
             // A guess could be hours off.
             Err(_) if OffsetDateTime::parse(&format!("{text}z"), &Rfc3339).is_ok() => {
-                Err("the time has no zone: end it with Z for UTC, or with an offset such as +01:00")
+                Err("the time has no zone: end it with Z for UTC, or with an offset such as +01:00"
+                    .into())
             }
-            Err(_) => Err(FORMS),
+            Err(_) => Err(FORMS.into()),
         }
     }
 }
@@ -261,6 +267,7 @@ mod tests {
             assert_eq!(text.parse(), Ok(time), "{text}");
         }
         assert!("2027-01-03 09:30:00".parse::<PointInTime>().unwrap_err().contains("no zone"));
+        assert!("10M ago".parse::<PointInTime>().unwrap_err().contains("minutes or months"));
         for text in
             ["", "ago", "10 ago", "10 minutes", "yesterday", "-5m ago", "2027-02-30T00:00:00Z"]
         {

@@ -214,6 +214,7 @@ mod tests {
         assert_eq!(watch(&["--watch"]), Ok(Some(Duration::from_secs(2))));
         assert_eq!(watch(&["-w"]), Ok(Some(Duration::from_secs(2))));
         assert_eq!(watch(&["--watch=5", "--patience-ms", "9"]), Ok(Some(Duration::from_secs(5))));
+        assert_eq!(watch(&["--watch=500ms"]), Ok(Some(Duration::from_millis(500))));
         assert!(watch(&["--watch=often"]).is_err());
     }
 }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quoit_admin::{
-    ClusterView, bytes_text, count_text, datacenters_json, feed_json, index_json, list_text,
-    put_size, quota_json, recovery_json, restore_json, schema_json, stored_name,
+    ClusterView, bytes_text, count_text, datacenters_json, duration_text, feed_json, index_json,
+    list_text, put_size, quota_json, recovery_json, restore_json, schema_json, stored_name,
 };
 use quoit_client::tracking::TrackingChange;
 use quoit_client::{
@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use crate::clock::now_ms;
 use crate::command;
 use crate::consent::Consent;
-use crate::duration::{ParseTimeToLiveError, TimeToLive, compact};
+use crate::duration::TimeToLive;
 use crate::failure::CommandError;
 use crate::members::stage_replicas;
 use crate::output::{Output, note};
@@ -140,7 +140,7 @@ struct AlterArguments {
     key: Option<String>,
 }
 
-fn parse_default_ttl(text: &str) -> Result<DefaultTtl, ParseTimeToLiveError> {
+fn parse_default_ttl(text: &str) -> Result<DefaultTtl, String> {
     match text {
         "none" => Ok(DefaultTtl::Forever),
         _ => text.parse().map(|ttl: TimeToLive| DefaultTtl::Milliseconds(ttl.as_millis())),
@@ -307,7 +307,7 @@ async fn alter(
         }
         return output.json(&answer);
     }
-    let lives = table.options.ttl_ms.map_or_else(|| "for ever".to_owned(), compact);
+    let lives = table.options.ttl_ms.map_or_else(|| "for ever".to_owned(), duration_text);
     let lives =
         if table.schema.is_some() { String::new() } else { format!("; new values live {lives}") };
     note(&format!("the table {name} has {}{lives}", options_text(table)));
@@ -378,7 +378,7 @@ fn render(view: &ClusterView) -> String {
             table.options.read_level.to_string(),
             table.options.write_level.to_string(),
             table.facts().label.map_or_else(|| table.options.policy.to_string(), str::to_owned),
-            table.options.ttl_ms.map_or_else(|| "-".to_owned(), compact),
+            table.options.ttl_ms.map_or_else(|| "-".to_owned(), duration_text),
             live_keys,
             tombstones,
             bytes,

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, value_parser};
+use quoit_admin::parse_whole_seconds;
 
 use crate::credentials::aws_region;
 
@@ -57,7 +58,7 @@ pub struct MirrorArguments {
     )]
     pub(crate) segments: u16,
     /// For how long a shard must return only empty pages until its lag counts as zero.
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = |text: &str| parse_whole_seconds(text, 1..=86_400))]
     pub(crate) settle: u64,
     /// The file that keeps the progress [default: quoit-mirror-TABLE-HASH.json, with a hash of the URLs].
     #[arg(long, value_name = "FILE")]

@@ -5,9 +5,9 @@ use quoit_ring::backup::Destination;
 use crate::key::Protection;
 use crate::part::Part;
 use crate::settings::secrets::{parse_credentials, parse_key};
-use crate::{Endpoint, Period, name_of, parse_name, rules, sealing};
+use crate::{Endpoint, name_of, parse_name, rules, sealing};
 
-/// The bytes as an object, a manifest, a file with a key or with credentials, a name, a period, a destination and an endpoint.
+/// The bytes as an object, a manifest, a file with a key or with credentials, a name, a destination and an endpoint.
 pub fn backups(bytes: &[u8]) {
     for protection in [Protection::Plain, Protection::Key([1; 32])] {
         let opened = sealing::open(&protection, "a", bytes);
@@ -24,9 +24,6 @@ pub fn backups(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(time) = parse_name(text) {
         assert_eq!(parse_name(&name_of(time)), Ok(time));
-    }
-    if let Ok(period) = text.parse::<Period>() {
-        assert_eq!(period.to_string().parse(), Ok(period));
     }
     if let Ok(destination) = text.parse::<Destination>() {
         assert_eq!(destination.to_string().parse(), Ok(destination));

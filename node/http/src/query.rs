@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_admin::fields::{TTL_MAX, seconds};
+use quoit_admin::parse_seconds;
 use quoit_client::{Level, Table};
 
 use crate::problem::{Kind, Problem};
@@ -113,7 +114,7 @@ impl Query {
 
     fn seconds(&self, name: &str, max: Duration) -> Result<Option<Duration>, Problem> {
         let Some(text) = self.text(name)? else { return Ok(None) };
-        seconds(text.parse().ok(), max)
+        seconds(parse_seconds(&text).ok(), max)
             .map(Some)
             .map_err(|range| Problem::invalid(format!("the parameter {name} is {text:?}: {range}")))
     }
@@ -179,6 +180,7 @@ mod tests {
         assert_eq!(query.level("w").unwrap(), Some(Level::LocalQuorum));
         assert_eq!(query.ttl().unwrap(), Some(Duration::from_millis(250)));
         assert_eq!(query.timeout().unwrap(), TIMEOUT_MAX);
+        assert_eq!(parse("ttl=1h30m").ttl().unwrap(), Some(Duration::from_secs(5_400)));
         assert_eq!(query.number("limit", 1..=9).unwrap(), Some(7));
         assert_eq!(parse("w=2&").level("w").unwrap(), Some(Level::Exactly(2)));
         assert_eq!(Query::parse(None, KNOWN).unwrap().timeout().unwrap(), TIMEOUT);
@@ -201,7 +203,9 @@ mod tests {
         {
             assert!(parse(text).ttl().is_err(), "{text}");
         }
-        for text in ["timeout=61", "timeout=60.00000000000001", "timeout=0.0009999999999"] {
+        for text in
+            ["timeout=61", "timeout=2m", "timeout=60.00000000000001", "timeout=0.0009999999999"]
+        {
             assert!(parse(text).timeout().is_err(), "{text}");
         }
     }

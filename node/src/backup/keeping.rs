@@ -1,7 +1,9 @@
 //! Guards the backups in a bucket against a mistyped `--keep`, by which the nodes would delete them within seconds.
 
-use quoit_backup::{Period, name_of};
+use quoit_backup::name_of;
 use quoit_ring::backup::{BackupPolicy, BackupTime};
+
+use super::period_text;
 
 /// What a new policy costs, if the operator has to confirm it. `times` are the backups at its destination, ascending.
 pub(super) fn loss(
@@ -11,10 +13,10 @@ pub(super) fn loss(
     now: BackupTime,
 ) -> Option<String> {
     let going = &times[..times.partition_point(|time| now.since(*time) > new.keep_seconds)];
-    let keep = Period(new.keep_seconds);
+    let keep = period_text(new.keep_seconds);
     let change = match present {
         Some(it) if new.keep_seconds < it.keep_seconds => {
-            format!("--keep {keep} is shorter than the present {}", Period(it.keep_seconds))
+            format!("--keep {keep} is shorter than the present {}", period_text(it.keep_seconds))
         }
         Some(it) if it.destination == new.destination => return None,
         _ if going.is_empty() => return None,

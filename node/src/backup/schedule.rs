@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use quoit_admin::{BackupState, ClusterView, list_text};
-use quoit_backup::{Period, name_of};
+use quoit_backup::name_of;
 use quoit_cli::{CommandError, Consent, Output, Progress, bytes_text, command, note};
 use quoit_client::{Client, NodeId};
 use quoit_protocol::backup::{BackupAnswer, Inspection};
@@ -13,7 +13,7 @@ use quoit_ring::backup::{BackupChange, BackupPolicy, BackupTime, LATE_SECONDS_MA
 use serde_json::{Value, json};
 
 use super::cluster::{Answers, PAUSES, inspect, inspect_through_any};
-use super::{keeping, latest, show};
+use super::{keeping, latest, period_text, show};
 
 /// Number of kept backups from which a schedule gets a warning. After each backup, a node reads all its manifests.
 const KEPT_USUAL_MAX: u64 = 1_000;
@@ -249,8 +249,8 @@ fn schedule_text(schedule: Option<&Schedule>) -> String {
     let BackupPolicy { destination, interval_seconds, keep_seconds } = &schedule.policy;
     format!(
         "backups go to {destination} every {}, and are kept for {}; the next one is {}\n",
-        Period(*interval_seconds),
-        Period(*keep_seconds),
+        period_text(*interval_seconds),
+        period_text(*keep_seconds),
         next_name(schedule)
     )
 }

@@ -165,6 +165,7 @@ const ARROWS: [(&str, &str, &[&str]); 35] = [
             "quoit-protocol",
             "quoit-signature",
             "quoit-client",
+            "quoit-admin",
             "quoit-volumes",
             "quoit-planted",
         ],

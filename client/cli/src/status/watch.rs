@@ -16,7 +16,7 @@ const SECONDS_ALLOWED: std::ops::RangeInclusive<f64> = 0.1..=86_400.0;
 
 /// Parses the value of `--watch=SECONDS`.
 pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
-    match text.parse::<f64>() {
+    match quoit_admin::parse_seconds(text) {
         Ok(seconds) if SECONDS_ALLOWED.contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
         _ => Err(format!(
             "give a number of seconds from {} to {}",
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn a_pause_is_a_number_of_seconds() {
         assert_eq!(parse_seconds("0.5"), Ok(Duration::from_millis(500)));
-        for wrong in ["", "0", "-1", "1s", "NaN", "inf", "1e9"] {
+        for wrong in ["", "0", "-1", "2d", "NaN", "inf", "1e9"] {
             assert!(parse_seconds(wrong).is_err(), "{wrong}");
         }
     }

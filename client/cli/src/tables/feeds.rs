@@ -1,12 +1,12 @@
 //! The parts of `quoit tables` for feeds.
 
 use clap::{Args, ValueEnum};
-use quoit_admin::{bytes_text, count_of, stored_name};
+use quoit_admin::{bytes_text, count_of, duration_text, stored_name};
 use quoit_client::tracking::{Awaited, FeedOptions, LaneCount, SweepProgress, TrackingChange};
 use quoit_client::{Client, TableSizes};
 use quoit_ring::Table;
 
-use crate::duration::{TimeToLive, compact};
+use crate::duration::TimeToLive;
 use crate::failure::{CommandError, one_line};
 use crate::progress::Lines;
 use crate::render::Grid;
@@ -94,7 +94,7 @@ pub(super) async fn alter(
 /// The feed of a table, for a message; `None` if it has none.
 pub(super) fn feed_text(table: &Table) -> Option<String> {
     let (feed, lanes) = (table.feed()?, table.tracking.as_ref()?.lanes.get());
-    let (lanes, retention) = (count_of(lanes.into(), "lane"), compact(feed.retention_ms));
+    let (lanes, retention) = (count_of(lanes.into(), "lane"), duration_text(feed.retention_ms));
     Some(format!("the feed is {}, has {lanes}, and keeps events for {retention}", feed.phase))
 }
 
@@ -113,7 +113,7 @@ pub(super) fn render(tables: &[Table], sizes: &TableSizes) -> String {
             Some(table.name.clone()),
             table.feed().map(|feed| feed.phase.to_string()),
             table.tracking.as_ref().map(|tracking| tracking.lanes.get().to_string()),
-            table.feed().map(|feed| compact(feed.retention_ms)),
+            table.feed().map(|feed| duration_text(feed.retention_ms)),
             sizes.of_tracking(table).map(|size| bytes_text(size.bytes() - size.history_bytes)),
             Some(indexes.join(", ")).filter(|text| !text.is_empty()),
         ];

@@ -1,17 +1,15 @@
 //! What a user gives up with `quoit tables drop` and `quoit tables alter`.
 
-use quoit_admin::safe_text;
+use quoit_admin::{duration_text, safe_text};
 use quoit_client::tracking::TrackingChange;
 use quoit_ring::{Table, TableKind};
-
-use crate::duration::compact;
 
 /// What is lost with a table. `table` is `None` if this client's record lacks the table, which the nodes may have nonetheless.
 pub(super) fn of_drop(name: &str, table: Option<&Table>) -> String {
     match table.filter(|table| table.outlasts_drop()).and_then(Table::history) {
         Some(history) => format!(
             "all data of the table {name} will be lost, unless it is restored within {}",
-            compact(history.period_ms)
+            duration_text(history.period_ms)
         ),
         None => of_contents(name, table),
     }
@@ -48,8 +46,8 @@ pub(super) fn of_tracking(table: &Table, change: &TrackingChange) -> Option<Stri
             let present = table.history().filter(|it| *period_ms < it.period_ms)?.period_ms;
             Some(format!(
                 "the history of the table {name} that is older than {} will be lost for good; it is kept for {} now",
-                compact(*period_ms),
-                compact(present)
+                duration_text(*period_ms),
+                duration_text(present)
             ))
         }
         TrackingChange::EnableFeed(options) => {
@@ -57,8 +55,8 @@ pub(super) fn of_tracking(table: &Table, change: &TrackingChange) -> Option<Stri
             let wanted = options.retention_ms.filter(|it| *it < present)?;
             Some(format!(
                 "new events of the table {name} will be deleted after {} in place of {}, also if nobody has read them",
-                compact(wanted),
-                compact(present)
+                duration_text(wanted),
+                duration_text(present)
             ))
         }
         TrackingChange::DiscardEvents => {

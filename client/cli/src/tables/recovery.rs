@@ -1,13 +1,13 @@
 //! The parts of `quoit tables` for point-in-time recovery.
 
 use clap::Args;
-use quoit_admin::{bytes_text, safe_text};
+use quoit_admin::{bytes_text, duration_text, safe_text};
 use quoit_client::TableSizes;
 use quoit_client::tracking::TrackingChange;
 use quoit_ring::{Table, WallTime};
 
 use crate::clock::{now_ms, utc_text};
-use crate::duration::{TimeToLive, compact};
+use crate::duration::TimeToLive;
 use crate::render::Grid;
 
 #[derive(Debug, Default, Args)]
@@ -36,7 +36,11 @@ impl RecoveryArguments {
 /// The point-in-time recovery of a table, for a message; `None` if it is off.
 pub(super) fn recovery_text(table: &Table) -> Option<String> {
     let history = table.history()?;
-    Some(format!("point-in-time recovery is {}, for {}", history.phase, compact(history.period_ms)))
+    Some(format!(
+        "point-in-time recovery is {}, for {}",
+        history.phase,
+        duration_text(history.period_ms)
+    ))
 }
 
 /// The windows of tables as a table of their own, after an empty line, and a line for each restore that is not done.
@@ -50,7 +54,7 @@ pub(super) fn render(tables: &[Table], sizes: &TableSizes) -> String {
         grid.row([
             table.name.clone(),
             history.phase.to_string(),
-            compact(history.period_ms),
+            duration_text(history.period_ms),
             earliest.unwrap_or_else(|| "-".to_owned()),
             sizes.get(history.id).map_or_else(|| "-".to_owned(), |size| bytes_text(size.bytes)),
         ]);
