@@ -27,7 +27,7 @@ done
 "$tools/bin/mypy" --cache-dir "$tools/cache" --strict .ci/backups .ci/calls .ci/mirror.py
 "$tools/bin/mypy" --cache-dir "$tools/cache" --strict .ci/long-checks
 "$tools/bin/shellcheck" --external-sources .ci/run .ci/deep .ci/long .ci/checked .ci/*.sh .ci/long-checks/*.sh .cargo/plain-tests node/guided-build node/systemd/debian/build \
-    node/containers/build simulations/planted/rustc-wrapper
+    node/systemd/instances node/containers/build simulations/planted/rustc-wrapper
 
 source .ci/sdks.sh
 [ -z "$javascript_sdk" ] || (cd "$javascript_sdk" && npm run --silent check)

@@ -15,7 +15,7 @@ class Cluster:
     ) -> None:
         self.program, self.folder, self.settings = program, folder, settings
         self.nodes: dict[str, subprocess.Popen[bytes]] = {}
-        # `quoit up` writes the certificates and the configurations.
+        # `quoit up` writes the configurations, and creates the cluster.
         command = [program, "up", "--dir", str(folder), "--vnodes", "16"]
         with subprocess.Popen(
             [*command, "--nodes", str(count)],

@@ -130,9 +130,12 @@ class Faults:
 
     def a_join_and_a_leave(self) -> None:
         cluster, folder = self.cluster, self.cluster.folder
-        cluster.run(
-            f"ca invite --address 127.0.0.1:7104 --zone local/r4 "
-            f"--dir {folder} --out {folder}/n4"
+        (folder / "n4").mkdir()
+        (folder / "n4" / "quoit.toml").write_text(
+            'node = { name = "n4", listen = "127.0.0.1:7104", rack = "r4", '
+            'data_directory = "data" }\n'
+            'cluster.contacts = ["127.0.0.1:7102", "127.0.0.1:7103"]\n'
+            'tls.secret_file = "../secret"\n'
         )
         cluster.start("n4", waits=False)
         until("n4 waits to join", lambda: "n4 joins" in cluster.attempt("plan").stdout)

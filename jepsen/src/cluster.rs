@@ -1,5 +1,4 @@
-//! A cluster of real `quoit serve` processes, each with its own address, data directory, certificate
-//! and clock.
+//! A cluster of real `quoit serve` processes, each with its own address, data directory and clock.
 
 mod directory;
 mod disk;
@@ -89,7 +88,9 @@ pub(crate) struct Cluster {
     pub(crate) network: Network,
     pub(crate) datacenters: Datacenters,
     program: Program,
-    authority: PathBuf,
+    secret: PathBuf,
+    /// The arguments of `quoit init`, until the cluster exists.
+    init: Option<Vec<String>>,
     client_directory: PathBuf,
     repair_interval_seconds: u8,
     /// Further lines of `[http]`, for all nodes.
@@ -99,7 +100,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Creates the network, the certificates and the configurations. No node runs yet.
+    /// Creates the network, the secret and the configurations. No node runs yet.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -115,13 +116,12 @@ impl Cluster {
         )
         .await?;
         let addresses = network.written_addresses();
-        let authority = directory.join("authority");
+        let secret = directory.join("secret");
         // The files of an earlier version must serve a later one, so the first program creates them.
         let program = options.old_program.as_ref().unwrap_or(&options.program);
-        program.ca_init(&authority).await?;
+        program.ca_secret(&secret).await?;
         let client_directory = directory.join("client");
-        program.ca_issue_client(&authority, &client_directory, &addresses).await?;
-        let cluster_id = cluster_id(&client_directory.join("client.toml"))?;
+        program.ca_issue_client(&secret, &client_directory, &addresses).await?;
         let (mut http_lines, mut https) = ("", None);
         if options.serves_data {
             let certificate = HttpsCertificate::new()?;
@@ -130,30 +130,65 @@ impl Cluster {
         let mut nodes = Vec::new();
         for number in 1..=options.nodes {
             let mut node = Node::new(number, directory, program.clone(), options.plant.clone());
+            fs::create_dir_all(&node.directory).map_err(file("made", &node.directory))?;
             if number <= options.initial_members {
-                program.ca_issue_node(&authority, number, &node.directory).await?;
                 node.mount_disk(options.disks, options.seed).await?;
-                let text = configuration(&cluster_id, &network, number, http_lines, options);
-                let path = node.configuration();
-                fs::write(&path, text).map_err(file("written", &path))?;
             } else {
                 node.standing = Standing::Outside;
-                fs::create_dir_all(&node.directory).map_err(file("made", &node.directory))?;
             }
             node.move_clock(0)?;
             nodes.push(node);
         }
-        Ok(Self {
+        let cluster = Self {
             nodes,
             network,
             datacenters: options.datacenters,
             program: options.program.clone(),
-            authority,
+            secret,
+            init: Some(init_arguments(options, &addresses)),
             client_directory,
             repair_interval_seconds: options.repair_interval_seconds,
             http_lines,
             https,
-        })
+        };
+        cluster.inside().into_iter().try_for_each(|at| cluster.configure(at, options.disks))?;
+        Ok(cluster)
+    }
+
+    /// Writes the configuration of a node. Memtables, segments and intervals are small, so that flushes, compactions and
+    /// anti-entropy happen within a short test.
+    fn configure(&self, at: usize, disks: DiskKind) -> Result<(), ClusterError> {
+        let Self { network, http_lines, repair_interval_seconds, .. } = self;
+        let name = self.nodes[at].name();
+        let data = match disks {
+            DiskKind::Several => {
+                let names = Vec::from_iter((0..DIRECTORIES.into()).map(node::directory_name));
+                format!("data_directories = {names:?}")
+            }
+            _ => "data_directory = \"data\"".to_owned(),
+        };
+        let s3 = if http_lines.is_empty() {
+            String::new()
+        } else {
+            format!("[s3]\nlisten = \"{}\"\n\n", network.s3_address(at))
+        };
+        let text = format!(
+            "[node]\nname = \"{name}\"\n{data}\nlisten = \"{}\"\nadvertise = \"{}\"\nzone = \"{}/{}\"\n{}\n\
+             [tls]\nsecret_file = \"../secret\"\n\n\
+             [http]\nlisten = \"{}\"\n{http_lines}\n{s3}\
+             [storage]\nmemtable_mib = 1\nblock_cache_mib = 8\nsegment_mib = 2\n\n\
+             [repair]\ninterval_seconds = {repair_interval_seconds}\n\n\
+             [cluster]\ncontacts = {:?}\n",
+            network.listen(at),
+            network.written_address(at),
+            self.datacenters.name(self.places()[at]),
+            name.replace("q-", "r"),
+            self.datacenters.distance_line(),
+            network.http_address(at),
+            network.written_addresses(),
+        );
+        let path = self.nodes[at].configuration();
+        fs::write(&path, text).map_err(file("written", &path))
     }
 
     /// Checks that the planted bug is active. A program of the usual build ignores the setting, and the
@@ -211,9 +246,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts all nodes, and returns a client once they are ready.
+    /// Starts all nodes, creates the cluster if it is new, and returns a client once the nodes are ready.
     pub(crate) async fn start_and_connect(&mut self) -> Result<Client, ClusterError> {
         self.start_all()?;
+        if let Some(arguments) = self.init.take() {
+            let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+            // In a rolling upgrade, the earlier program creates the cluster.
+            let program = self.nodes[0].program();
+            let created = program.output(&self.client_directory, &arguments, READY_TIMEOUT).await;
+            created.map_err(|error| self.not_ready(READY_TIMEOUT, error.to_string()))?;
+        }
         let client = self.client().await?;
         self.wait_until_recovered(&client).await?;
         Ok(client)
@@ -352,72 +394,15 @@ async fn unready(client: &Client, node: NodeId) -> Option<String> {
     None
 }
 
-fn cluster_id(path: &Path) -> Result<String, ClusterError> {
-    let text = fs::read_to_string(path).map_err(file("read", path))?;
-    let line = text.lines().find_map(|line| line.strip_prefix("cluster = "));
-    let id = line.map(|id| id.trim_matches('"').to_owned());
-    id.ok_or_else(|| ClusterError::Program(format!("{} names no cluster", path.display())))
-}
-
-/// The settings that are the same for initial members and for nodes that join later. Memtables,
-/// segments and intervals are small, so that flushes, compactions and anti-entropy happen within a short
-/// test.
-fn settings(network: &Network, at: usize, http_lines: &str, repair_seconds: u8) -> String {
-    // Nodes of earlier releases know no such section, and need none without data.
-    let s3 = if !http_lines.is_empty() {
-        format!("[s3]\nlisten = \"{}\"\n\n", network.s3_address(at))
-    } else {
-        String::new()
-    };
-    format!(
-        "[http]\nlisten = \"{}\"\n{http_lines}\n{s3}\
-         [storage]\nmemtable_mib = 1\nblock_cache_mib = 8\nsegment_mib = 2\n\n\
-         [repair]\ninterval_seconds = {repair_seconds}\n",
-        network.http_address(at),
-    )
-}
-
-/// The configuration file of an initial member.
-fn configuration(
-    cluster: &str,
-    network: &Network,
-    number: u16,
-    http_lines: &str,
-    options: &ClusterOptions,
-) -> String {
-    let at = usize::from(number) - 1;
-    let initial_members = usize::from(options.initial_members);
-    let ClusterOptions { datacenters, nodes, .. } = options;
-    let distance = datacenters.distance_line();
-    let data = match options.disks {
-        DiskKind::Several => {
-            let names = Vec::from_iter((0..DIRECTORIES.into()).map(node::directory_name));
-            format!("data_directories = {names:?}")
-        }
-        _ => "data_directory = \"data\"".to_owned(),
-    };
-    let mut text = format!(
-        "[node]\nid = \"n{number}\"\n{data}\nlisten = \"{}\"\n\
-         advertise = \"{}\"\n{distance}\n\
-         [tls]\nauthority = \"authority.pem\"\ncertificate = \"node.pem\"\nkey = \"node.key\"\n\n\
-         {}\n\
-         [cluster]\nid = \"{cluster}\"\nvnodes = 64\nreplication = {}\n",
-        network.listen(at),
-        network.written_address(at),
-        settings(network, at, http_lines, options.repair_interval_seconds),
-        initial_members.min(3),
-    );
-    if let Some(shards) = options.shards {
-        let _ = writeln!(text, "shards = {shards}");
-    }
-    for at in 0..initial_members {
-        let (number, address) = (at + 1, network.written_address(at));
-        let datacenter = datacenters.name(datacenters.of_node(at, *nodes));
-        let _ = write!(
-            text,
-            "\n[[cluster.members]]\nid = \"n{number}\"\naddress = \"{address}\"\n\
-             datacenter = \"{datacenter}\"\nrack = \"r{number}\"\n"
-        );
-    }
-    text
+/// The arguments of `quoit init`. `addresses` are those of all hosts.
+fn init_arguments(options: &ClusterOptions, addresses: &[String]) -> Vec<String> {
+    let founders = &addresses[..options.initial_members.into()];
+    let mut arguments = vec![
+        "init".to_owned(),
+        "--vnodes=64".to_owned(),
+        format!("--nodes={}", founders.len()),
+        format!("--contact={}", founders.join(",")),
+    ];
+    arguments.extend(options.shards.map(|shards| format!("--shards={shards}")));
+    arguments
 }

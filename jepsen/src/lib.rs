@@ -55,9 +55,9 @@
 //!   writes run alone for a while, tombstones are garbage-collected (which advances in steps of 17.5
 //!   minutes), and an old copy of a disk is restored.
 //!
-//! **Members** change with the commands of an operator: `quoit ca invite`, `join`, `leave`, `replace`,
-//! `remove`, `apply` and `cancel`. A host whose node has left gets another one later, with a new id: after
-//! n3 comes n103. The final checks hold for the members of that moment.
+//! **Members** have names and one secret, and `quoit init` creates the cluster. They change with the commands of an
+//! operator: `quoit join`, `leave`, `replace`, `remove`, `apply` and `cancel`. A host whose node has left gets another
+//! one later, with a new name: after q-3 comes q-103. The final checks hold for the members of that moment.
 //! - `members`: while data moves, a node is killed, stopped, cut off or loses its disk. Some members die
 //!   for good and are removed or replaced, and a quarter of the plans are cancelled. With `session` no node
 //!   loses its data, because a write at level one may be on a single node.

@@ -62,7 +62,7 @@ pub struct InitArguments {
 /// Writes authority.pem, and node.pem, node.key and cluster.secret or client.pem and client.key.
 #[derive(Debug, Args)]
 pub struct IssueArguments {
-    /// The authority's directory. Without it, --secret-file is the authority.
+    /// The directory of the authority, or of `quoit up`. Without it, --secret-file is the authority.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The node's id, such as n1.

@@ -387,7 +387,9 @@ mod tests {
     fn config(changes: &[(&str, &str)]) -> Config {
         let text = include_str!("../systemd/quoit.toml");
         let mut environment: BTreeMap<_, _> = [
-            ("QUOIT_NODE_ID", "n1"),
+            ("QUOIT_NODE_NAME", "n1"),
+            ("QUOIT_NODE_LISTEN", "127.0.0.1:7101"),
+            ("QUOIT_CLUSTER_CONTACTS", "127.0.0.1:7101"),
             ("QUOIT_NODE_DATA_DIRECTORY", "data"),
             ("QUOIT_TLS_AUTHORITY", "a"),
             ("QUOIT_TLS_CERTIFICATE", "b"),

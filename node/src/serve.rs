@@ -39,7 +39,7 @@ pub use crate::disks::DisksError;
 pub use crate::relocation::RelocationError;
 pub use directory::DirectoryError;
 pub use error::ServeError;
-pub use join::{JoinClusterError, WAITS_TO_JOIN};
+pub use join::{JoinClusterError, WAITS_FOR_PLAN, WAITS_TO_JOIN};
 pub use quoit_server::file_rules::SecretError;
 
 use crate::config::{Config, Source};

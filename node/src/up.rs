@@ -1,7 +1,7 @@
 //! `quoit up`: runs a cluster on this host with one command, for trying and for developing.
 //!
-//! [`prepare`] creates a directory with an authority, certificates and a configuration for each node, or finds an
-//! existing one. [`Cluster`] starts a `quoit serve` process for each node, reports nodes that die, and stops all
+//! [`prepare`] creates a directory with a secret and a configuration for each node, or finds an existing one. [`Cluster`]
+//! starts a `quoit serve` process for each node, runs `quoit init` for a new cluster, reports nodes that die, and stops all
 //! nodes. The processes have their own process groups, so the terminal's Ctrl-C reaches only this process, which then
 //! stops them in order. Each process reads its standard input from a pipe that this process holds. So the nodes stop
 //! even if this process is killed.
@@ -15,6 +15,7 @@
 mod distance;
 pub(crate) mod error;
 mod fetch;
+mod founding;
 mod manifest;
 mod manual_nodes;
 mod notice;
@@ -34,12 +35,13 @@ use std::time::Duration;
 
 use clap::Args;
 use quoit_ring::{NodeId, VnodeCount};
+use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::config;
-use crate::serve::WAITS_TO_JOIN;
+use crate::serve::{WAITS_FOR_PLAN, WAITS_TO_JOIN};
 
 pub use error::UpError;
 pub use fetch::{Fetched, fetch};
@@ -129,6 +131,8 @@ pub struct Cluster {
     process_ids: BTreeMap<usize, u32>,
     /// The nodes that have left the cluster and ended, by index.
     left: BTreeSet<usize>,
+    /// The new nodes of an existing cluster that are not started yet, by index.
+    unstarted: BTreeSet<usize>,
     /// Whether new nodes wait to join.
     is_joining: bool,
 }
@@ -144,7 +148,8 @@ impl Reloader {
 }
 
 impl Cluster {
-    /// Starts `program serve` for each node that does not run yet, after a check of their ports.
+    /// Starts `program serve` for each node that does not run yet, after a check of their ports. Nodes that are to join
+    /// start in [`Cluster::wait_ready`].
     ///
     /// # Errors
     /// See [`UpError`]. Nodes that were started before the error are stopped again.
@@ -173,13 +178,16 @@ impl Cluster {
             manual_nodes,
             process_ids,
             left: BTreeSet::new(),
+            unstarted: BTreeSet::new(),
             is_joining: false,
         };
         for index in 0..cluster.prepared.nodes.len() {
             if cluster.manual_nodes.contains_key(&index) {
                 continue;
             }
-            if let Err(error) = cluster.spawn(index) {
+            if cluster.prepared.nodes[index].is_joining {
+                cluster.unstarted.insert(index);
+            } else if let Err(error) = cluster.spawn(index) {
                 cluster.stop(|_| {}).await;
                 return Err(error);
             }
@@ -224,14 +232,22 @@ impl Cluster {
     /// [`UpError::Died`] as soon as a node ends, [`UpError::NotReady`] after the timeout. The other nodes continue:
     /// call [`Cluster::stop`].
     pub async fn wait_ready(&mut self, timeout: Duration) -> Result<(), UpError> {
-        self.wait_until_ready(timeout, true).await
+        self.wait_until_ready(timeout, true).await?;
+        // The cluster gives ids in the order in which nodes ask. So each node gets the id that is its name.
+        while let Some(index) = self.unstarted.pop_first() {
+            self.spawn(index)?;
+            self.wait_until_ready(timeout, true).await?;
+        }
+        Ok(())
     }
 
     /// As [`Cluster::wait_ready`]. `may_join` says whether nodes that wait to join are enough.
     async fn wait_until_ready(&mut self, timeout: Duration, may_join: bool) -> Result<(), UpError> {
-        let is_unready = |reason: &String| !may_join || reason != WAITS_TO_JOIN;
+        let is_unready =
+            |reason: &String| !may_join || (reason != WAITS_FOR_PLAN && reason != WAITS_TO_JOIN);
         let deadline = Instant::now() + timeout;
-        let indexes = (0..self.prepared.nodes.len()).filter(|index| !self.left.contains(index));
+        let indexes = (0..self.prepared.nodes.len())
+            .filter(|index| !self.left.contains(index) && !self.unstarted.contains(index));
         let mut waiting: BTreeMap<usize, String> =
             indexes.map(|index| (index, NOT_ASKED.to_owned())).collect();
         let mut polls = interval(POLL_INTERVAL);
@@ -247,6 +263,7 @@ impl Cluster {
                 _ = polls.tick() => {
                     self.replace_ended(&mut waiting)?;
                     self.poll(&mut waiting, deadline).await;
+                    waiting.keys().for_each(|index| self.stop_if_left(*index));
                 }
             }
             if Instant::now() >= deadline && waiting.values().any(is_unready) {
@@ -270,7 +287,10 @@ impl Cluster {
                         report(self.end_notice(index, describe(&status)));
                     }
                 }
-                _ = looks.tick() => self.check_manual_nodes(&mut report).await,
+                _ = looks.tick() => {
+                    self.running.keys().for_each(|index| self.stop_if_left(*index));
+                    self.check_manual_nodes(&mut report).await;
+                }
             }
             if self.processes.is_empty() && self.manual_nodes.is_empty() {
                 // A node may have been started by hand since the last check, without answering by HTTP yet.
@@ -398,10 +418,18 @@ impl Cluster {
         }
         let node = &self.prepared.nodes[index];
         Notice::Died {
-            node: node.config.node.id,
+            node: node.id,
             status,
             config: node.config_path.clone(),
             distance: self.prepared.distance,
+        }
+    }
+
+    /// Stops a node that this program has started, if the node has left the cluster. With a name, it does not end by itself.
+    fn stop_if_left(&self, index: usize) {
+        let config = &self.prepared.nodes[index].config;
+        if self.running.contains_key(&index) && config.node.name.is_some() && has_left(config) {
+            process::signal(self.process_ids.get(&index).copied(), Signal::INT);
         }
     }
 
@@ -415,7 +443,7 @@ impl Cluster {
     }
 
     fn id(&self, index: usize) -> NodeId {
-        self.prepared.nodes[index].config.node.id
+        self.prepared.nodes[index].id
     }
 
     async fn poll(&self, waiting: &mut BTreeMap<usize, String>, deadline: Instant) {
@@ -493,5 +521,5 @@ fn check_ports(node: &PreparedNode) -> Result<(), UpError> {
     let otherwise = "make another cluster with --dir and --base-port";
     // A node with host names reports the problems of its addresses itself.
     let Some(listen) = config.node.listen.as_ip() else { return Ok(()) };
-    ports::check(config.node.id, listen, (config.http.listen, config.s3.listen), otherwise)
+    ports::check(node.id, listen, (config.http.listen, config.s3.listen), otherwise)
 }

@@ -41,6 +41,7 @@ async fn run_cluster(options: &UpOptions) -> Result<(), CommandError> {
     }
     let ready = tokio::select! {
         ready = async {
+            cluster.init().await?;
             cluster.wait_ready(READY_TIMEOUT).await?;
             cluster.resize().await
         } => ready,
@@ -98,8 +99,7 @@ async fn print_cluster(cluster: &Cluster) {
             say_words(&processes.join(", "));
             // `cluster.nodes()` also contains nodes that leave or have just left.
             let is_member = |node: &&PreparedNode| {
-                let id = node.config.node.id;
-                cluster.stays(id) && record.member(id).is_some()
+                cluster.stays(node.id) && !cluster.left_nodes().any(|left| left == node.id)
             };
             let serving = cluster.nodes().iter().filter(is_member).map(|node| &node.config.http);
             let serving: Vec<_> = serving.filter(|http| http.data).collect();
@@ -152,6 +152,7 @@ fn up_failure(error: UpError) -> CommandError {
         | UpError::Start { .. }
         | UpError::Died { .. }
         | UpError::NotReady { .. }
+        | UpError::Init(_)
         | UpError::Members(_)
         | UpError::AllDied(_) => not_done(error),
     }

@@ -266,7 +266,7 @@ impl ClusterRecord {
     }
 
     /// An id above all that the cluster has used.
-    fn unused_id(&self) -> Option<NodeId> {
+    pub fn unused_id(&self) -> Option<NodeId> {
         let members = self.members.iter().map(|member| member.id);
         let mut greatest = members.chain(self.names().nodes.keys().copied()).max()?.0;
         if let Some(layout) = &self.layout {

@@ -30,8 +30,10 @@ pub fn certificate_advice() -> String {
 
 /// Returns advice on how to start these members again. The record that clients get lacks the `names`.
 pub(crate) fn start_advice(nodes: &[NodeId], names: &Names, record: &ClusterRecord) -> String {
-    // Neither `quoit up` nor the numbered units of systemd start a node that has a name.
-    if nodes.iter().any(|node| names.name_of(*node).is_some()) {
+    // `quoit up` and the numbered units of systemd call each node by its id.
+    let has_own_name =
+        |node: &NodeId| names.name_of(*node).is_some_and(|it| it.as_str() != node.to_string());
+    if nodes.iter().any(has_own_name) {
         let label = |node: &NodeId| {
             names.name_of(*node).map_or_else(|| node.to_string(), ToString::to_string)
         };

@@ -111,8 +111,10 @@ fn render(view: &ClusterView) -> String {
             |figure: fn(&NodeStatus) -> String| status.map_or_else(|| "-".to_owned(), figure);
         grid.row([
             match view.changes.names.name_of(member.id) {
-                Some(name) => format!("{} {name}", member.id),
-                None => member.id.to_string(),
+                Some(name) if name.as_str() != member.id.to_string() => {
+                    format!("{} {name}", member.id)
+                }
+                _ => member.id.to_string(),
             },
             member.address.to_string(),
             member.zone.to_string(),

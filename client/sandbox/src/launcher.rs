@@ -11,7 +11,7 @@ use quoit_node::up::{HTTP_PORT_OFFSET, S3_PORT_OFFSET, UpOptions, prepare};
 use quoit_ring::VnodeCount;
 use tempfile::TempDir;
 
-use crate::{Ports, Process, Up, until};
+use crate::{Ports, Process, Up, succeeds, until};
 
 /// Default number of virtual nodes. Scans, repairs and moves take time for each.
 const VNODES: u32 = 16;
@@ -117,6 +117,38 @@ impl Launcher {
         Self { wrapper: wrapper.iter().map(|word| (*word).to_owned()).collect(), ..self.clone() }
     }
 
+    /// Creates the files of a cluster whose nodes have certificates of `quoit ca` in place of a secret. Call this after the
+    /// other options.
+    pub fn with_authority(&self) -> Self {
+        self.config("n1");
+        let manifest = fs::read(self.directory.join("up.toml")).expect("`quoit up` has made it");
+        fs::remove_dir_all(&self.directory).expect("the directory belongs to the test");
+        succeeds(self.quoit().args(["ca", "init", "--dir"]).arg(&self.directory));
+        fs::write(self.directory.join("up.toml"), manifest).expect("the directory exists");
+        self.prepare();
+        self.clone()
+    }
+
+    /// Creates the folder of a further node, such as `n4` for the number 4, with the credentials that the members have. Its list
+    /// of contacts begins with its own address.
+    pub fn add_node(&self, number: u16) {
+        let (name, folder) = (format!("n{number}"), self.directory.join(format!("n{number}")));
+        fs::create_dir(&folder).expect("the node is new");
+        let mut tls = "secret_file = '../secret'";
+        if self.directory.join("authority.key").exists() {
+            let mut issue = self.quoit();
+            issue.args(["ca", "issue", "--node-name", &name, "--dir"]).arg(&self.directory);
+            succeeds(issue.arg("--out").arg(&folder));
+            tls = "authority = 'authority.pem'\ncertificate = 'node.pem'\nkey = 'node.key'";
+        }
+        let [own, first] = [usize::from(number) - 1, 0].map(|index| self.address(index, 0));
+        let text = format!(
+            "[node]\nname = '{name}'\ndata_directory = 'data'\nlisten = '{own}'\nrack = 'r{number}'\n\n[tls]\n{tls}\n\n\
+             [cluster]\ncontacts = ['{own}', '{first}']\n"
+        );
+        fs::write(folder.join("quoit.toml"), text).expect("the folder exists");
+    }
+
     /// Starts the cluster, and returns when all nodes serve.
     #[track_caller]
     pub fn start(&self) -> Up {
@@ -146,19 +178,23 @@ impl Launcher {
     /// The path of a node's configuration. Before the first start, this creates the files of the cluster.
     pub fn config(&self, node: &str) -> PathBuf {
         if !self.directory.exists() {
-            let options = UpOptions {
-                directory: self.directory.clone(),
-                nodes: Some(self.node_count),
-                replication: self.replication,
-                base_port: Some(self.base_port()),
-                vnodes: VnodeCount::new(self.vnodes).ok(),
-                datacenters: Some(self.datacenters),
-                distance: None,
-            };
-            // A process that another test is starting may hold copies of the sockets with which the ports were checked.
-            until("the files of the cluster are created", || prepare(&options));
+            self.prepare();
         }
         self.directory.join(node).join("quoit.toml")
+    }
+
+    fn prepare(&self) {
+        let options = UpOptions {
+            directory: self.directory.clone(),
+            nodes: Some(self.node_count),
+            replication: self.replication,
+            base_port: Some(self.base_port()),
+            vnodes: VnodeCount::new(self.vnodes).ok(),
+            datacenters: Some(self.datacenters),
+            distance: None,
+        };
+        // A process that another test is starting may hold copies of the sockets with which the ports were checked.
+        until("the files of the cluster are created", || prepare(&options));
     }
 
     /// Replaces the text of a node's configuration, for its next start or reload.

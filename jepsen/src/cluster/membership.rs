@@ -5,7 +5,7 @@ use std::time::Duration;
 use quoit_client::{Client, ClusterRecord, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::{Cluster, ClusterError, POLL, settings};
+use super::{Cluster, ClusterError, DiskKind, POLL};
 use crate::retry::retry;
 
 /// Number of members below which none leaves: the N of the tables.
@@ -21,7 +21,7 @@ pub(crate) enum Standing {
     Outside,
     /// Its node is a member, or waits to become one.
     Member,
-    /// Its node gives its data to others. Then its process ends by itself.
+    /// Its node gives its data to others. Then the suite ends its process.
     Leaving,
     /// Its node is off for good, and the cluster does not know that yet.
     Dead,
@@ -57,14 +57,12 @@ impl Place {
 
 impl Standing {
     /// The standing of a host once the record is known.
-    fn follow(self, place: Place, is_running: bool) -> Self {
+    fn follow(self, place: Place) -> Self {
         let is_off = matches!(self, Self::Dead | Self::Removed);
         match place {
             _ if self == Self::Outside => self,
-            // The process of a node that has left ends by itself.
-            Place::Absent | Place::Staged if !is_running => Self::Outside,
-            Place::Absent if !is_off => Self::Leaving,
-            Place::Absent | Place::Staged => self,
+            Place::Absent => Self::Outside,
+            Place::Staged => self,
             Place::Leaving if is_off => Self::Removed,
             Place::Leaving => Self::Leaving,
             Place::Member if is_off => Self::Dead,
@@ -92,25 +90,21 @@ impl Cluster {
         if self.nodes[at].configuration().exists() {
             self.nodes[at].succeed()?;
         }
-        let contacts = self.nodes_with(Standing::Member).into_iter();
-        let contacts: Vec<_> = contacts.map(|other| self.network.address(other)).collect();
-        let (name, address) = (self.nodes[at].id().to_string(), self.network.address(at));
-        let datacenter = self.datacenters.name(self.places()[at]);
-        let zone = format!("{datacenter}/{}", name.replace('n', "r"));
-        let directory = &self.nodes[at].directory;
-        let invited =
-            self.program.ca_invite(&self.authority, &name, address, &zone, directory, &contacts);
-        invited.await?;
-        // A node behind the relay listens on another address than the one that others use.
-        let (listen, distance) = (self.network.listen(at), self.datacenters.distance_line());
-        let listen = format!("listen = \"{listen}\"\nadvertise = \"{address}\"\n{distance}");
-        let settings = settings(&self.network, at, self.http_lines, self.repair_interval_seconds);
-        self.nodes[at].edit_configuration(|text| {
-            text.replace(&format!("listen = \"{address}\""), listen.trim_end()) + "\n" + &settings
-        })?;
+        self.configure(at, DiskKind::Plain)?;
         self.nodes[at].standing = Standing::Member;
         self.start(at)?;
-        self.run_until_done(&["join", &name]).await
+        let name = self.nodes[at].name();
+        self.run_until_done(&["join", &name]).await?;
+        let client = self.client().await?;
+        let parsed = name.parse().map_err(ClusterError::program)?;
+        let ask = async || {
+            let record = record_of(&client).await;
+            record.and_then(|it| it.names().id_of(&parsed)).ok_or("a new node gets no id")
+        };
+        let id = retry(CHANGE_TIMEOUT, POLL, ask).await;
+        client.close().await;
+        self.nodes[at].id = id.map_err(|why| self.not_ready(CHANGE_TIMEOUT, why.to_owned()))?;
+        Ok(())
     }
 
     /// Stages that members leave.
@@ -247,14 +241,28 @@ impl Cluster {
             }
             if !dead.is_empty() {
                 self.remove_or_replace(&dead).await?;
-            } else if has_staged_changes(client).await {
+            } else if record_of(client).await.is_some_and(|it| self.may_apply(&it)) {
                 self.apply().await?;
             }
-            // A node may have been killed on its way out: it starts, learns that it has left, and ends.
             self.start_all()?;
             sleep(POLL).await;
         }
-        self.write_contacts()
+        Ok(())
+    }
+
+    /// Whether changes of members wait for `quoit apply`, and all of them are wanted.
+    fn may_apply(&self, record: &ClusterRecord) -> bool {
+        let is_staged = record.layout.as_ref().is_some_and(|layout| !layout.staged.is_empty());
+        is_staged && !self.has_unwanted_join(record)
+    }
+
+    /// Whether a node has asked to join that the suite has not invited. A node does so if it is restarted after it has left.
+    fn has_unwanted_join(&self, record: &ClusterRecord) -> bool {
+        let invited = Vec::from_iter(self.inside().into_iter().map(|at| self.nodes[at].id()));
+        let staged = record.layout.iter().flat_map(|layout| &layout.staged);
+        staged
+            .map(|change| change.node())
+            .any(|node| record.member(node).is_none() && !invited.contains(&node))
     }
 
     /// Removes nodes that are off for good. Where too few members would stay, a new node joins; this
@@ -279,19 +287,28 @@ impl Cluster {
             layout.is_some_and(|layout| !(layout.moves.is_empty() && layout.staged.is_empty()));
         for node in &mut self.nodes {
             let place = Place::of(node.id(), &record);
-            node.standing = node.standing.follow(place, node.is_running());
+            node.standing = node.standing.follow(place);
+            if node.standing == Standing::Outside && node.is_running() {
+                node.kill().await;
+                // The node may just have asked to join again. Only a later record shows that.
+                is_changing = true;
+            }
             is_changing |= match node.standing {
                 Standing::Outside => false,
                 Standing::Member => place != Place::Member,
                 Standing::Leaving | Standing::Dead | Standing::Removed => true,
             };
         }
+        // Without moves, this discards only the staged changes.
+        if self.has_unwanted_join(&record) && layout.is_some_and(|it| it.moves.is_empty()) {
+            self.cancel().await;
+        }
         is_changing
     }
 
     /// The cluster record, if all its members that are to run have the same version.
     async fn agreed_record(&self, client: &Client) -> Option<ClusterRecord> {
-        let record = client.members(None).await.ok()?.record?;
+        let record = record_of(client).await?;
         for at in self.inside() {
             let node = self.nodes[at].id();
             if record.member(node).is_some() {
@@ -304,47 +321,15 @@ impl Cluster {
         Some(record)
     }
 
-    /// Names the present members as contacts in all configurations, as operators do after a change. A
-    /// node that loses its disk finds the cluster through them.
-    fn write_contacts(&self) -> Result<(), ClusterError> {
-        let members = self.nodes_with(Standing::Member);
-        let contacts: Vec<String> =
-            members.iter().map(|at| format!("\"{}\"", self.network.address(*at))).collect();
-        for at in members {
-            self.nodes[at].edit_configuration(|text| with_contacts(text, &contacts.join(", ")))?;
-        }
-        Ok(())
-    }
-
     /// Runs a command of an operator, and repeats it while it fails: nodes may still be recovering.
     async fn run_until_done(&self, arguments: &[&str]) -> Result<(), ClusterError> {
         retry(CHANGE_TIMEOUT, POLL, async || self.operate(arguments, CHANGE_TIMEOUT).await).await
     }
 }
 
-/// Whether changes of members wait for `quoit apply`. `false` if no node answers.
-async fn has_staged_changes(client: &Client) -> bool {
-    let record = client.members(None).await.ok().and_then(|members| members.record);
-    let layout = record.and_then(|record| record.layout);
-    layout.is_some_and(|layout| !layout.staged.is_empty())
-}
-
-/// A configuration with these contacts in place of earlier ones, or of the settings of a new cluster: the
-/// list of initial members, which is at its end, and three more.
-fn with_contacts(text: &str, contacts: &str) -> String {
-    let kept = text.split("\n[[cluster.members]]").next().unwrap_or(text);
-    let is_replaced = |line: &&str| {
-        let names = ["contacts = ", "vnodes = ", "shards = ", "replication = "];
-        names.iter().any(|name| line.starts_with(name))
-    };
-    let mut lines = Vec::new();
-    for line in kept.lines().filter(|line| !is_replaced(line)) {
-        lines.push(line.to_owned());
-        if line == "[cluster]" {
-            lines.push(format!("contacts = [{contacts}]"));
-        }
-    }
-    lines.join("\n") + "\n"
+/// The record of any member; `None` if no node answers.
+async fn record_of(client: &Client) -> Option<ClusterRecord> {
+    client.members(None).await.ok()?.record
 }
 
 #[cfg(test)]
@@ -354,32 +339,17 @@ mod tests {
     #[test]
     fn a_node_whose_join_was_cancelled_does_not_count_as_a_member() {
         let joined = Standing::Member;
-        assert_eq!(joined.follow(Place::Staged, true), Standing::Member);
-        assert_eq!(joined.follow(Place::Member, true), Standing::Member);
-        assert_eq!(joined.follow(Place::Absent, true), Standing::Leaving);
-        assert_eq!(joined.follow(Place::Absent, false), Standing::Outside);
+        assert_eq!(joined.follow(Place::Staged), Standing::Member);
+        assert_eq!(joined.follow(Place::Member), Standing::Member);
+        assert_eq!(joined.follow(Place::Absent), Standing::Outside);
     }
 
     #[test]
     fn a_dead_node_stays_dead_until_the_record_lacks_it() {
         for dead in [Standing::Dead, Standing::Removed] {
-            assert_eq!(dead.follow(Place::Member, false), Standing::Dead);
-            assert_eq!(dead.follow(Place::Leaving, false), Standing::Removed);
-            assert_eq!(dead.follow(Place::Absent, false), Standing::Outside);
+            assert_eq!(dead.follow(Place::Member), Standing::Dead);
+            assert_eq!(dead.follow(Place::Leaving), Standing::Removed);
+            assert_eq!(dead.follow(Place::Absent), Standing::Outside);
         }
-    }
-
-    #[test]
-    fn contacts_replace_the_initial_members_and_earlier_contacts() {
-        let first = "[node]\nid = \"n1\"\n\n[cluster]\nid = \"7\"\nvnodes = 64\n\n\
-                     [[cluster.members]]\nid = \"n1\"\n\n[[cluster.members]]\nid = \"n2\"\n";
-        let text = with_contacts(first, "\"a\"");
-        assert_eq!(text, "[node]\nid = \"n1\"\n\n[cluster]\ncontacts = [\"a\"]\nid = \"7\"\n");
-        let invited = "[cluster]\nid = \"7\"\ncontacts = [\"a\"]\n\n[http]\nlisten = \"b\"\n";
-        let text = with_contacts(invited, "\"c\", \"d\"");
-        assert_eq!(
-            text,
-            "[cluster]\ncontacts = [\"c\", \"d\"]\nid = \"7\"\n\n[http]\nlisten = \"b\"\n"
-        );
     }
 }

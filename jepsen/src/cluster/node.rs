@@ -20,8 +20,8 @@ use super::program::{Program, run_with_input};
 /// Maximum part of the log's end that an error shows, in bytes and in lines.
 const LAST_BYTES: u64 = 8 << 10;
 const LAST_LINES: usize = 6;
-/// Distance between the ids of two nodes that a host has one after the other: after n3 comes n103.
-const IDS_APART: u64 = 100;
+/// Distance between the numbers of two nodes that a host has one after the other: after q-3 comes q-103.
+const NUMBERS_APART: u64 = 100;
 /// Deadline for a node that stops after it has finished its work. The node itself allows 20 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -30,7 +30,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 pub(crate) struct Node {
     /// Number of the host, which is a part of its addresses.
     number: u16,
-    id: NodeId,
+    /// The number in the node's name, such as `q-3`, and in that of its directory, `n3`.
+    name_number: u64,
+    /// The id that the cluster has given the node. `quoit init` numbers the nodes in the order of their names.
+    pub(super) id: NodeId,
     pub(crate) standing: Standing,
     pub(crate) directory: PathBuf,
     /// The program that the next start runs.
@@ -61,6 +64,7 @@ impl Node {
         let directory = directory.join(format!("n{number}"));
         Self {
             number,
+            name_number: number.into(),
             id: NodeId(number.into()),
             standing: Standing::Member,
             directory,
@@ -80,11 +84,15 @@ impl Node {
         self.id
     }
 
-    /// Prepares the host for another node, whose id was never used and which has a directory of its own.
+    pub(super) fn name(&self) -> String {
+        format!("q-{}", self.name_number)
+    }
+
+    /// Prepares the host for another node, whose name was never used and which has a directory of its own.
     /// The files of the former node stay.
     pub(super) fn succeed(&mut self) -> Result<(), ClusterError> {
-        self.id = NodeId(self.id.0 + IDS_APART);
-        self.directory = self.directory.with_file_name(self.id.to_string());
+        self.name_number += NUMBERS_APART;
+        self.directory = self.directory.with_file_name(format!("n{}", self.name_number));
         fs::create_dir_all(&self.directory).map_err(file("made", &self.directory))?;
         self.clock_offset_ms = 0;
         self.move_clock(0)
@@ -234,6 +242,11 @@ impl Node {
     /// Whether the node's program is this one.
     pub(super) fn runs(&self, program: &Program) -> bool {
         self.program.path == program.path
+    }
+
+    /// The program that the node runs.
+    pub(super) fn program(&self) -> &Program {
+        &self.program
     }
 
     pub(crate) fn is_running(&mut self) -> bool {

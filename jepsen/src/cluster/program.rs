@@ -1,6 +1,5 @@
 //! Runs the `quoit` program and system programs.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -58,55 +57,22 @@ impl Program {
         run(&self.path.to_string_lossy(), arguments, "", timeout).await
     }
 
-    pub(super) async fn ca_init(&self, authority: &Path) -> Result<(), ClusterError> {
-        let directory = authority.to_string_lossy();
-        self.run(&["ca", "init", "--dir", &directory], COMMAND_TIMEOUT).await.map(drop)
-    }
-
-    pub(super) async fn ca_issue_node(
-        &self,
-        authority: &Path,
-        number: u16,
-        out: &Path,
-    ) -> Result<(), ClusterError> {
-        let (authority, out) = (authority.to_string_lossy(), out.to_string_lossy());
-        let node = format!("n{number}");
-        let arguments = ["ca", "issue", "--dir", &authority, "--out", &out, "--node", &node];
-        self.run(&arguments, COMMAND_TIMEOUT).await.map(drop)
+    pub(super) async fn ca_secret(&self, secret: &Path) -> Result<(), ClusterError> {
+        self.run(&["ca", "secret", &secret.to_string_lossy()], COMMAND_TIMEOUT).await.map(drop)
     }
 
     pub(super) async fn ca_issue_client(
         &self,
-        authority: &Path,
+        secret: &Path,
         out: &Path,
         contact_points: &[String],
     ) -> Result<(), ClusterError> {
-        let (authority, out) = (authority.to_string_lossy(), out.to_string_lossy());
-        let mut arguments = vec!["ca", "issue", "--dir", &authority, "--out", &out, "--for-client"];
+        let (secret, out) = (secret.to_string_lossy(), out.to_string_lossy());
+        let mut arguments =
+            vec!["ca", "issue", "--secret-file", &secret, "--out", &out, "--for-client"];
         arguments.extend(["--role", "admin"]);
         for point in contact_points {
             arguments.extend(["--contact-point", point]);
-        }
-        self.run(&arguments, COMMAND_TIMEOUT).await.map(drop)
-    }
-
-    /// Creates the directory of a node that is to join.
-    pub(super) async fn ca_invite(
-        &self,
-        authority: &Path,
-        node: &str,
-        address: SocketAddr,
-        zone: &str,
-        out: &Path,
-        contacts: &[SocketAddr],
-    ) -> Result<(), ClusterError> {
-        let (authority, out) = (authority.to_string_lossy(), out.to_string_lossy());
-        let address = address.to_string();
-        let contacts: Vec<String> = contacts.iter().map(SocketAddr::to_string).collect();
-        let mut arguments = vec!["ca", "invite", node, "--address", &address, "--zone", zone];
-        arguments.extend(["--dir", &authority, "--out", &out]);
-        for contact in &contacts {
-            arguments.extend(["--contact", contact]);
         }
         self.run(&arguments, COMMAND_TIMEOUT).await.map(drop)
     }

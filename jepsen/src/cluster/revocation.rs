@@ -12,12 +12,11 @@ impl Cluster {
     pub(crate) async fn revoke_a_client(&self) -> Result<(), ClusterError> {
         let directory = self.revoked_directory();
         self.program
-            .ca_issue_client(&self.authority, &directory, &self.network.written_addresses())
+            .ca_issue_client(&self.secret, &directory, &self.network.written_addresses())
             .await?;
         let certificate = directory.join("client.pem");
-        let (authority, certificate) =
-            (self.authority.to_string_lossy(), certificate.to_string_lossy());
-        let arguments = ["ca", "revoke", "--dir", &authority, &certificate];
+        let (secret, certificate) = (self.secret.to_string_lossy(), certificate.to_string_lossy());
+        let arguments = ["ca", "revoke", "--secret-file", &secret, &certificate];
         self.operate(&arguments, READY_TIMEOUT).await
     }
 

@@ -63,6 +63,8 @@ use parsed::hex;
 pub const AUTHORITY_CERTIFICATE: &str = "authority.pem";
 /// File name of the authority's private key.
 pub const AUTHORITY_KEY: &str = "authority.key";
+/// File name of the shared secret in a directory that has it in place of an authority's key.
+pub const SHARED_SECRET: &str = "secret";
 /// File name of a client's configuration.
 pub const CLIENT_CONFIGURATION: &str = "client.toml";
 /// Default validity of an authority, in days.
@@ -251,13 +253,18 @@ impl Authority {
         Ok(Self { cluster, common_name, certificate_pem, key })
     }
 
-    /// Reads the authority from `directory`.
+    /// Reads the authority from `directory`: from its two files, or else from [`SHARED_SECRET`].
     ///
     /// # Errors
     /// See [`AuthorityError`]. This includes a key that does not belong to the certificate.
     pub fn open(directory: &Path) -> Result<Self, AuthorityError> {
         let certificate_path = directory.join(AUTHORITY_CERTIFICATE);
         let key_path = directory.join(AUTHORITY_KEY);
+        if !key_path.exists() && directory.join(SHARED_SECRET).exists() {
+            let secret = SharedSecret::read(&directory.join(SHARED_SECRET))?;
+            let cluster = cluster_of(&certificate_path).unwrap_or_else(|_| secret.cluster());
+            return secret.authority(cluster);
+        }
         let read = |path: &Path| {
             read(path).map_err(|error| match error {
                 AuthorityError::NoFile(path) => AuthorityError::Missing(path),

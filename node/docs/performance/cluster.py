@@ -158,12 +158,12 @@ class Cluster:
     def invite(self) -> "subprocess.Popen[str]":
         """Starts a further node, and waits until the node has asked to join."""
         files = self.folder / "invited"
-        run(
-            [
-                *self.client,
-                *("ca", "invite", f"--address=127.0.0.1:{self.port + NODES}"),
-                *("--zone=local/r4", f"--dir={self.nodes_folder}", f"--out={files}"),
-            ]
+        files.mkdir()
+        (files / "quoit.toml").write_text(
+            f'[node]\nname = "n{NODES + 1}"\nrack = "r4"\ndata_directory = "data"\n'
+            f'listen = "127.0.0.1:{self.port + NODES}"\n'
+            f'[cluster]\ncontacts = ["127.0.0.1:{self.port}"]\n'
+            f'[tls]\nsecret_file = "{self.nodes_folder.resolve()}/secret"\n'
         )
         node = self.start("serve", f"--config={files / 'quoit.toml'}")
         plan = [*self.client, "--json", "plan"]

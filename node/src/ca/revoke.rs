@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use clap::Args;
 use quoit_certificates::authority::{Authority, REVOKED, Subject, parse_serial};
 use quoit_cli::{CommandError, ConnectionOptions, change_access, note};
-use quoit_ring::NodeId;
 use quoit_ring::access::{Access, AccessChange, Revocation, Role};
 
 use super::asking::connect;
@@ -22,7 +21,7 @@ use super::{CaError, tell};
 /// node a new one first.
 #[derive(Debug, Args)]
 pub struct RevokeArguments {
-    /// The authority's directory. Without it, --secret-file is the authority, and no list is written.
+    /// The directory of the authority, or of `quoit up`. Without it, --secret-file is the authority, and no list is written.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The certificates.
@@ -47,14 +46,12 @@ pub(super) fn revoke(
     if !arguments.file_only && options.contact.is_empty() {
         secret::check_directory(&options, "the authority", authority.cluster())?;
     }
-    let (mut revoked, mut nodes, mut told) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut revoked, mut subjects, mut told) = (Vec::new(), Vec::new(), Vec::new());
     for path in &arguments.certificates {
         let (subject, revocation) = authority.revocation_of(path)?;
         told.push(format!("{}: {subject}", path.display()));
         revoked.push(revocation);
-        if let Subject::Node(node) = subject {
-            nodes.push(node);
-        }
+        subjects.push(subject);
     }
     for text in &arguments.serial {
         revoked.push(authority.revocation(parse_serial(text)?));
@@ -80,7 +77,7 @@ pub(super) fn revoke(
         }
         remedy = format!("{remedy}, or {by_hand}");
     }
-    runtime.block_on(record(revoked, &nodes, &authority, &options)).map_err(|error| {
+    runtime.block_on(record(revoked, &subjects, &authority, &options)).map_err(|error| {
         let error = error.prefixed("nodes may still accept these certificates");
         CaError::NotInForce(error.advised(&remedy))
     })?;
@@ -89,15 +86,22 @@ pub(super) fn revoke(
 
 async fn record(
     revoked: Vec<Revocation>,
-    nodes: &[NodeId],
+    subjects: &[Subject],
     authority: &Authority,
     options: &ConnectionOptions,
 ) -> Result<(), CommandError> {
     // The certificate of --client may be the one that is revoked. A fixed name could have a lesser role in the record.
     let name = format!("revoke-{}", std::process::id());
     let client = connect(authority, (&name, Role::Admin), options).await?;
+    // A node with a revoked certificate is cut off, and cannot confirm the change.
+    let record = client.members(None).await.ok().and_then(|members| members.record);
+    let nodes = Vec::from_iter(subjects.iter().filter_map(|subject| match subject {
+        Subject::Node(node) => Some(*node),
+        Subject::Named(name, _) => record.as_ref()?.names().id_of(name),
+        Subject::Client(_) => None,
+    }));
     let result =
-        change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() }), nodes)
+        change_access(&client, AccessChange::Add(Access { revoked, ..Access::default() }), &nodes)
             .await;
     client.close().await;
     result

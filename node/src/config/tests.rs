@@ -462,11 +462,11 @@ const PACKAGED: &str = include_str!("../../systemd/quoit.toml");
 #[test]
 fn the_packaged_file_shows_every_setting_with_its_default() {
     let set_by_unit = [
-        ("QUOIT_NODE_ID", "n1"),
+        ("QUOIT_NODE_NAME", "n1"),
         ("QUOIT_NODE_DATA_DIRECTORY", "/var/lib/quoit/node"),
-        ("QUOIT_TLS_AUTHORITY", "n1/authority.pem"),
-        ("QUOIT_TLS_CERTIFICATE", "n1/node.pem"),
-        ("QUOIT_TLS_KEY", "n1/node.key"),
+        ("QUOIT_NODE_LISTEN", "127.0.0.1:7101"),
+        ("QUOIT_TLS_SECRET_FILE", "secret"),
+        ("QUOIT_CLUSTER_CONTACTS", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"),
         ("QUOIT_CLUSTER_ID", CLUSTER),
     ];
     let environment = set_by_unit.map(|(name, value)| (name.to_owned(), value.to_owned())).into();

@@ -25,6 +25,7 @@ use quoit_server::clock::Clock;
 use quoit_server::file_rules::{FileRules, Fingerprints};
 use tokio::time::{sleep, timeout};
 
+pub use self::claim::WAITS_FOR_PLAN;
 use super::lobby::Notices;
 use crate::config::Config;
 

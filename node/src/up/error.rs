@@ -117,6 +117,9 @@ pub enum UpError {
         /// The log's last lines.
         last_lines: String,
     },
+    /// `quoit init` has failed, with this message. The next `quoit up` tries again.
+    #[error("the cluster cannot be created: {0}")]
+    Init(String),
     /// Not all nodes were ready in time.
     #[error("not ready after {} s: {}", timeout.as_secs(), reasons.join("; "))]
     NotReady {

@@ -103,17 +103,12 @@ impl Manifest {
         self.all_numbers().filter(move |number| !self.left.contains(number))
     }
 
-    /// The ids of all nodes that the cluster has had.
-    pub(super) fn used_ids(&self) -> impl Iterator<Item = NodeId> {
-        self.all_numbers().map(|number| NodeId(number.into()))
-    }
-
     /// The numbers in the ids of all nodes that the cluster has had, ascending.
     fn all_numbers(&self) -> impl Iterator<Item = u16> {
         (1..=self.nodes).chain(self.added.iter().copied())
     }
 
-    fn greatest_number(&self) -> u16 {
+    pub(super) fn greatest_number(&self) -> u16 {
         self.added.iter().copied().max().unwrap_or(0).max(self.nodes)
     }
 

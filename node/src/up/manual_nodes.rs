@@ -33,7 +33,7 @@ impl ManualNode {
     fn find_in(node: &PreparedNode, data_directory: &Path) -> Result<Option<Self>, UpError> {
         let holder = FileDisk::holder(data_directory).map_err(failed("read", data_directory))?;
         Ok(holder.map(|holder| Self {
-            node: node.config.node.id,
+            node: node.id,
             process: holder.process,
             data_directory: data_directory.to_owned(),
         }))

@@ -6,11 +6,13 @@
 //!
 //! ```text
 //! DIR/up.toml            the options with which the cluster was created, and its nodes
-//! DIR/authority.{pem,key}
-//! DIR/issued             the ids of nodes that were added later
-//! DIR/n1/quoit.toml      and node.{pem,key}, authority.pem, data/, log.txt
+//! DIR/secret             the cluster's secret, and authority.pem, which follows from it
+//! DIR/n1/quoit.toml      and data/, log.txt
 //! DIR/client/client.toml and client.{pem,key}, authority.pem
 //! ```
+//!
+//! A directory of an earlier release has `authority.key` in place of `secret`. Its nodes keep their ids and certificates,
+//! and each new node gets a certificate for its name.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, TryLockError};
@@ -21,14 +23,15 @@ use std::time::{Duration, SystemTime};
 
 use quoit_certificates::authority::{
     AUTHORITY_CERTIFICATE, AUTHORITY_DAYS, AUTHORITY_KEY, Authority, CLIENT_CONFIGURATION,
-    NODE_CONFIGURATION, Subject, client_configuration, hand_out_secret,
+    NODE_CONFIGURATION, SHARED_SECRET, SharedSecret, Subject, client_configuration,
+    hand_out_secret,
 };
 use quoit_certificates::toml_text::address_list;
 use quoit_ring::{ClusterId, ClusterRecord, NodeId, VnodeCount};
 
 use super::error::failed;
 use super::manifest::{MANIFEST, Manifest};
-use super::resize::{record_of, resize};
+use super::resize::{name_of, record_of, resize};
 use super::{BASE_PORT, NODES, UpError, UpOptions, distance, ports};
 use crate::config::{Config, ConfigError, REPLICATION, environment};
 
@@ -36,8 +39,6 @@ const LOCK: &str = "up.lock";
 /// How often a lock that another process holds is tried again, and the pause between two tries.
 const LOCK_RETRIES: u32 = 20;
 const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// Maximum number of contacts in the configuration of a node that was added later.
-const CONTACTS: usize = 3;
 /// Prefixes of environment variables whose settings differ between nodes. These variables are not passed on to the
 /// nodes, because they would make all nodes the same.
 const ONE_NODES_SECTIONS: [&str; 5] =
@@ -54,6 +55,8 @@ pub struct Prepared {
     pub leaving: Vec<NodeId>,
     /// The directory with the configuration and credentials of a client.
     pub client_directory: PathBuf,
+    /// The arguments of `quoit` that create the cluster; `None` if a node has a cluster record.
+    pub(super) init: Option<Vec<String>>,
     /// The cluster.
     pub cluster: ClusterId,
     /// Whether the cluster was created by this call.
@@ -66,6 +69,10 @@ pub struct Prepared {
 /// The files of one node.
 #[derive(Debug)]
 pub struct PreparedNode {
+    /// The name of the node's folder. It is the node's name too, and the id that the cluster gives the node.
+    pub id: NodeId,
+    /// Whether the node was added to an existing cluster, and has no cluster record yet.
+    pub(super) is_joining: bool,
     /// The node's configuration file.
     pub config_path: PathBuf,
     /// The settings in this file.
@@ -106,9 +113,10 @@ pub fn prepare(options: &UpOptions) -> Result<Prepared, UpError> {
         }
     };
     let now = SystemTime::now();
-    let authority = open_authority(directory, now)?;
+    let authority = open_authority(directory)?;
     let mut changed = manifest.clone();
-    let leaving = change_size(directory, options, &mut changed)?;
+    let record = latest_record(directory, &manifest);
+    let leaving = change_size(options, record.as_ref(), &mut changed)?;
     let client_directory = directory.join("client");
     // New nodes cannot be asked before they have joined.
     let is_present = |number: &u16| changed.numbers().any(|present| present == *number);
@@ -126,6 +134,7 @@ pub fn prepare(options: &UpOptions) -> Result<Prepared, UpError> {
         directory: directory.clone(),
         nodes,
         leaving,
+        init: record.is_none().then(|| init_arguments(&manifest)),
         client_directory,
         cluster: authority.cluster(),
         is_new,
@@ -137,21 +146,37 @@ pub fn prepare(options: &UpOptions) -> Result<Prepared, UpError> {
 /// Notes in the manifest which nodes have left, and which ones are new because more are wanted. Returns the nodes that
 /// are to leave because fewer are wanted.
 fn change_size(
-    directory: &Path,
     options: &UpOptions,
+    record: Option<&ClusterRecord>,
     manifest: &mut Manifest,
 ) -> Result<Vec<NodeId>, UpError> {
-    let record = latest_record(directory, manifest);
-    if let Some(layout) = record.as_ref().and_then(|record| record.layout.as_ref()) {
-        let has_left = |number: &u16| layout.former.contains(&NodeId((*number).into()));
+    if let Some(record) = record {
+        let former = record.layout.as_ref().map_or(&[][..], |layout| &layout.former);
+        let has_left = |number: &u16| {
+            let node = NodeId((*number).into());
+            former.contains(&node) && record.living_member(&name_of(node)).is_none()
+        };
         let left: Vec<u16> = manifest.numbers().filter(has_left).collect();
         manifest.left.extend(left);
     }
     let Some(wanted) = options.nodes else { return Ok(Vec::new()) };
-    resize(directory, manifest, record.as_ref(), wanted, |manifest, new| {
+    resize(manifest, record, wanted, |manifest, new| {
         let otherwise = "make another cluster with --dir and --base-port";
         check_ports(manifest, new.iter().copied(), otherwise)
     })
+}
+
+/// The arguments of `quoit init` for the initial nodes.
+fn init_arguments(manifest: &Manifest) -> Vec<String> {
+    let founders = manifest.numbers().filter(|number| !manifest.added.contains(number));
+    let contacts = Vec::from_iter(founders.map(|number| manifest.address(number).to_string()));
+    vec![
+        "init".to_owned(),
+        format!("--nodes={}", contacts.len()),
+        format!("--rf={}", contacts.len().min(manifest.replication.into())),
+        format!("--vnodes={}", manifest.vnodes.get()),
+        format!("--contact={}", contacts.join(",")),
+    ]
 }
 
 /// The newest cluster record in the directories of the nodes.
@@ -254,14 +279,14 @@ fn check_options(
     distance::check(options.distance, manifest.datacenters)
 }
 
-fn open_authority(directory: &Path, now: SystemTime) -> Result<Authority, UpError> {
-    let there = |name| directory.join(name).exists();
-    let authority = if there(AUTHORITY_CERTIFICATE) || there(AUTHORITY_KEY) {
-        Authority::open(directory)
-    } else {
-        Authority::create(directory, AUTHORITY_DAYS, now)
-    };
-    Ok(authority?)
+fn open_authority(directory: &Path) -> Result<Authority, UpError> {
+    // A certificate without a key or a secret is what is left of an authority. A new secret would be another cluster's.
+    if !directory.join(AUTHORITY_CERTIFICATE).exists() {
+        SharedSecret::create(&directory.join(SHARED_SECRET))?;
+    }
+    let authority = Authority::open(directory)?;
+    write_if_missing(&directory.join(AUTHORITY_CERTIFICATE), authority.certificate_pem())?;
+    Ok(authority)
 }
 
 fn prepare_client(
@@ -314,12 +339,23 @@ fn prepare_node(
 ) -> Result<PreparedNode, UpError> {
     let id = NodeId(number.into());
     let (of_authority, directory) = (directory, directory.join(id.to_string()));
-    prepare_credentials(&directory, authority, &Subject::Node(id), "node", now)?;
-    hand_out_secret(of_authority, &directory)?;
     let config_path = directory.join(NODE_CONFIGURATION);
-    write_if_missing(&config_path, &config_text(authority.cluster(), manifest, number))?;
+    if !config_path.exists() {
+        fs::create_dir_all(&directory).map_err(failed("made", &directory))?;
+        let mut tls = format!("secret_file = \"../{SHARED_SECRET}\"");
+        if of_authority.join(AUTHORITY_KEY).exists() {
+            let subject = Subject::Named(name_of(id), None);
+            prepare_credentials(&directory, authority, &subject, "node", now)?;
+            hand_out_secret(of_authority, &directory)?;
+            tls = format!(
+                "authority = \"{AUTHORITY_CERTIFICATE}\"\ncertificate = \"node.pem\"\nkey = \"node.key\""
+            );
+        }
+        write_whole(&config_path, &config_text(authority.cluster(), manifest, number, &tls))?;
+    }
     let config = load_config(&config_path)?;
-    Ok(PreparedNode { config_path, config, log_path: directory.join("log.txt") })
+    let is_joining = manifest.added.contains(&number) && record_of(&config).is_none();
+    Ok(PreparedNode { id, is_joining, config_path, config, log_path: directory.join("log.txt") })
 }
 
 pub(crate) fn load_config(path: &Path) -> Result<Config, ConfigError> {
@@ -351,60 +387,37 @@ pub(crate) fn prepare_credentials(
     write_if_missing(&directory.join(AUTHORITY_CERTIFICATE), authority.certificate_pem())
 }
 
-fn config_text(cluster: ClusterId, manifest: &Manifest, number: u16) -> String {
-    let is_added = manifest.added.contains(&number);
-    let own_place = if is_added { place(manifest, number) } else { String::new() };
+/// The configuration of a node, with the settings `tls` in their section. Each node has a rack of its own.
+fn config_text(cluster: ClusterId, manifest: &Manifest, number: u16, tls: &str) -> String {
     let s3 = manifest
         .s3_address(number)
         .map_or_else(String::new, |it| format!("\n[s3]\nlisten = \"{it}\"\n"));
-    let mut text = format!(
+    let contacts = Vec::from_iter(manifest.numbers().map(|other| manifest.address(other)));
+    format!(
         r#"# Made by `quoit up`. `quoit serve --config FILE --check` shows all settings.
 
 [node]
-id = "n{number}"
+name = "n{number}"
 data_directory = "data"
 listen = "{}"
-{own_place}
+zone = "{}/r{number}"
+
 [http]
 listen = "{}"
 data = true
 {s3}
 [tls]
-authority = "{AUTHORITY_CERTIFICATE}"
-certificate = "node.pem"
-key = "node.key"
+{tls}
 
+[cluster]
+id = "{cluster}"
+contacts = {}
 "#,
         manifest.address(number),
+        manifest.datacenter_name(number),
         manifest.http_address(number),
-    );
-    if is_added {
-        let others = manifest.numbers().filter(|other| *other != number).take(CONTACTS);
-        let contacts: Vec<_> = others.map(|other| manifest.address(other)).collect();
-        let contacts = address_list(&contacts);
-        let _ = write!(text, "[cluster]\nid = \"{cluster}\"\ncontacts = {contacts}\n");
-        return text;
-    }
-    let _ = write!(
-        text,
-        "# The same on all initial members.\n[cluster]\nid = \"{cluster}\"\nvnodes = {}\nreplication = {}\n",
-        manifest.vnodes.get(),
-        manifest.replication,
-    );
-    for member in 1..=manifest.nodes {
-        let _ = write!(
-            text,
-            "\n[[cluster.members]]\nid = \"n{member}\"\naddress = \"{}\"\n{}",
-            manifest.address(member),
-            place(manifest, member)
-        );
-    }
-    text
-}
-
-/// The settings for the zone of a node. Each node has a rack of its own.
-fn place(manifest: &Manifest, number: u16) -> String {
-    format!("datacenter = \"{}\"\nrack = \"r{number}\"\n", manifest.datacenter_name(number))
+        address_list(&contacts),
+    )
 }
 
 fn write_if_missing(path: &Path, text: &str) -> Result<(), UpError> {

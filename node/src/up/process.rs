@@ -85,8 +85,7 @@ pub(super) fn start(
     orders: watch::Receiver<Order>,
 ) -> Result<Started<impl Future<Output = io::Result<ExitStatus>> + Send + 'static>, UpError> {
     let (file, log) = open_log(&node.log_path).map_err(failed("written", &node.log_path))?;
-    let failed =
-        |source| UpError::Start { node: node.config.node.id, program: program.to_owned(), source };
+    let failed = |source| UpError::Start { node: node.id, program: program.to_owned(), source };
     let mut command = Command::new(program);
     command
         .args(["serve", "--stop-on-stdin-close", "--config"])
@@ -130,12 +129,12 @@ async fn run(
                 let order = *orders.borrow_and_update();
                 match order {
                     Order::Run => {}
-                    Order::Reload => signal(&child, Signal::HUP),
+                    Order::Reload => signal(child.id(), Signal::HUP),
                     Order::Terminate => {
-                        signal(&child, Signal::INT);
+                        signal(child.id(), Signal::INT);
                         // In the background of a script, a process ignores SIGINT until it has its own handler.
                         if tokio::time::timeout(INTERRUPT_WAIT, child.wait()).await.is_err() {
-                            signal(&child, Signal::TERM);
+                            signal(child.id(), Signal::TERM);
                         }
                     }
                     Order::Kill => child.start_kill()?,
@@ -146,8 +145,8 @@ async fn run(
 }
 
 /// Sends a signal. Ignores errors: the process may just have ended.
-fn signal(child: &Child, signal: Signal) {
-    let id = child.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+pub(super) fn signal(process: Option<u32>, signal: Signal) {
+    let id = process.and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
     if let Some(id) = id {
         let _ = kill_process(id, signal);
     }

@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::pin::pin;
 
-use quoit_certificates::authority::{IssuedIds, used_ids};
 use quoit_cli::members::{stage_missing, start_plan};
 use quoit_client::{Client, ClientBuilder, ConnectError};
 use quoit_core::record::{RECORD_FILE, RecordState};
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, NodeId, NodeName};
 use quoit_storage_files::disk::FileDisk;
 
 use super::manifest::{Manifest, check_nodes};
@@ -32,15 +31,22 @@ fn record_in(folder: &Path) -> Option<ClusterRecord> {
     RecordState::read(Some(&FileDisk::peek(folder, RECORD_FILE)?), None).ok()?.record
 }
 
-/// Whether a node that does not run has left its cluster.
+/// The name of the node that is to get this id.
+pub(super) fn name_of(node: NodeId) -> NodeName {
+    node.to_string().parse().expect("an id has only a letter and digits")
+}
+
+/// Whether a node has left its cluster, by its own record.
 pub(super) fn has_left(config: &Config) -> bool {
-    record_of(config).is_some_and(|record| record.member(config.node.id).is_none())
+    record_of(config).is_some_and(|record| {
+        let named = config.node.name.as_ref().and_then(|name| record.names().id_of(name));
+        record.member(named.unwrap_or(config.node.id)).is_none()
+    })
 }
 
 /// Changes the manifest so that `wanted` nodes stay. New nodes get ids that were never used, unless `check_new` refuses
 /// their numbers. Returns the nodes that are to leave. The datacenters stay as even as they are.
 pub(super) fn resize(
-    directory: &Path,
     manifest: &mut Manifest,
     record: Option<&ClusterRecord>,
     wanted: u16,
@@ -57,21 +63,15 @@ pub(super) fn resize(
         return Ok(leaving);
     }
     if staying.len() < usize::from(wanted) {
-        // The list stays locked until it has the new ids: otherwise `quoit ca invite` could choose the same ones.
-        let mut issued = IssuedIds::open(directory)?;
         let before = manifest.added.len();
+        let unused = record.and_then(ClusterRecord::unused_id).map_or(0, |node| node.0);
         for _ in staying.len()..wanted.into() {
-            let used = record.into_iter().flat_map(used_ids).chain(manifest.used_ids());
-            let node = issued.next_id(used);
+            let node = NodeId(unused.max(u64::from(manifest.greatest_number()) + 1));
             let size = |datacenter: &u16| manifest.count_in(*datacenter, &staying);
             let smallest = (1..=manifest.datacenters).min_by_key(size).unwrap_or(1);
             staying.push(manifest.add(node, smallest).map_err(UpError::Option)?);
         }
-        let new = &manifest.added[before..];
-        check_new(manifest, new)?;
-        for number in new {
-            issued.add(NodeId((*number).into()))?;
-        }
+        check_new(manifest, &manifest.added[before..])?;
     }
     Ok(Vec::new())
 }
@@ -157,11 +157,9 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{File, TryLockError};
     use std::net::SocketAddr;
     use std::sync::Arc;
 
-    use quoit_certificates::authority::ISSUED;
     use quoit_ring::layout::Layout;
     use quoit_ring::{
         ClusterId, Member, RingKey, Table, TableId, TableOptions, VnodeCount, Zone, assignment,
@@ -221,44 +219,24 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_ids_is_locked_until_it_has_those_of_new_nodes() {
-        let scratch = tempfile::tempdir().unwrap();
-        let is_locked = |_: &Manifest, new: &[u16]| {
-            assert_eq!(new, [5]);
-            let list = File::open(scratch.path().join(ISSUED)).unwrap();
-            assert!(matches!(list.try_lock(), Err(TryLockError::WouldBlock)));
-            Ok(())
-        };
-        resize(scratch.path(), &mut manifest(), Some(&record(3)), 5, is_locked).unwrap();
-        let issued = IssuedIds::open(scratch.path()).unwrap();
-        assert!(issued.contains(NodeId(5)));
-    }
-
-    #[test]
     fn new_nodes_get_ids_that_were_never_used() {
-        let directory = tempfile::tempdir().unwrap();
         let (mut manifest, mut record) = (manifest(), record(3));
         let former = vec![NodeId(6)];
         record.layout = Some(Layout { former, ..Layout::default() });
-        let leaving = resize(directory.path(), &mut manifest, Some(&record), 6, unchecked).unwrap();
+        let leaving = resize(&mut manifest, Some(&record), 6, unchecked).unwrap();
         assert!(leaving.is_empty());
         assert_eq!(manifest.numbers().collect::<Vec<_>>(), [1, 2, 3, 4, 7, 8]);
         // The same number again changes nothing.
         let before = manifest.clone();
-        assert!(
-            resize(directory.path(), &mut manifest, Some(&record), 6, unchecked)
-                .unwrap()
-                .is_empty()
-        );
+        assert!(resize(&mut manifest, Some(&record), 6, unchecked).unwrap().is_empty());
         assert_eq!(manifest, before);
     }
 
     #[test]
     fn the_nodes_with_the_greatest_ids_leave() {
-        let directory = tempfile::tempdir().unwrap();
         let mut manifest = manifest();
         let mut leaving_of = |record: &ClusterRecord, wanted| {
-            resize(directory.path(), &mut manifest, Some(record), wanted, unchecked).unwrap()
+            resize(&mut manifest, Some(record), wanted, unchecked).unwrap()
         };
         let mut record = record(2);
         assert_eq!(leaving_of(&record, 2), [NodeId(3), NodeId(4)]);
@@ -270,10 +248,8 @@ mod tests {
 
     #[test]
     fn nodes_join_the_smallest_datacenter_and_leave_the_largest() {
-        let directory = tempfile::tempdir().unwrap();
         let mut manifest = Manifest { datacenters: 2, ..manifest() };
-        let mut resize_to =
-            |wanted| resize(directory.path(), &mut manifest, Some(&record(2)), wanted, unchecked);
+        let mut resize_to = |wanted| resize(&mut manifest, Some(&record(2)), wanted, unchecked);
         assert_eq!(resize_to(3).unwrap(), [NodeId(4)]);
         assert_eq!(resize_to(2).unwrap(), [NodeId(2), NodeId(4)]);
         let error = resize_to(1).unwrap_err().to_string();
@@ -284,16 +260,14 @@ mod tests {
         // After two nodes have left, the others join their datacenter.
         let left = vec![3, 4];
         let mut manifest = Manifest { datacenters: 2, left, ..self::manifest() };
-        resize(directory.path(), &mut manifest, Some(&record(2)), 4, unchecked).unwrap();
+        resize(&mut manifest, Some(&record(2)), 4, unchecked).unwrap();
         assert_eq!(manifest.added_to, [2, 2]);
     }
 
     #[test]
     fn nodes_that_a_table_needs_cannot_leave() {
-        let directory = tempfile::tempdir().unwrap();
         let refused = |record: Option<&ClusterRecord>, because: &str| {
-            let error =
-                resize(directory.path(), &mut manifest(), record, 2, unchecked).unwrap_err();
+            let error = resize(&mut manifest(), record, 2, unchecked).unwrap_err();
             assert!(error.to_string().contains(because), "{error}");
         };
         refused(Some(&record(3)), "2 members would stay, but the tables need 3");

@@ -1,9 +1,8 @@
 use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
-use std::time::UNIX_EPOCH;
+use std::time::SystemTime;
 
-use quoit_certificates::credentials::check_credentials;
 use quoit_client::ClientBuilder;
 use quoit_gateway::HttpThread;
 use quoit_sandbox::Ports;
@@ -13,6 +12,7 @@ use quoit_storage_files::disk::FileDisk;
 use super::manifest::Manifest;
 use super::*;
 use crate::config::Config;
+use crate::credentials;
 
 /// The folder and the ports of a test.
 struct Site {
@@ -68,6 +68,10 @@ fn lock(config: &Config) -> FileDisk {
     FileDisk::open(&config.node.data_directory).unwrap()
 }
 
+fn zones(nodes: &[PreparedNode]) -> Vec<String> {
+    nodes.iter().map(|node| node.config.cluster.members[0].zone.to_string()).collect()
+}
+
 /// All files below a directory, with their content.
 fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
@@ -89,17 +93,13 @@ fn the_directory_is_created_once_and_then_reused() {
     let options = site.options();
     let first = prepare(&options).unwrap();
     assert!(first.is_new);
-    let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     for (index, node) in first.nodes.iter().enumerate() {
         let config = &node.config;
-        assert_eq!(config.node.id, NodeId(index as u64 + 1));
+        assert_eq!(config.node.label(), format!("n{}", index + 1));
         assert_eq!(config.cluster.id, first.cluster);
-        assert_eq!(config.genesis(), first.nodes[0].config.genesis());
-        check_credentials(config.tls.files().unwrap(), first.cluster, config.node.id, now).unwrap();
+        credentials::check(config, SystemTime::now()).unwrap();
     }
-    let genesis = first.nodes[0].config.genesis();
-    let racks: Vec<_> = genesis.members.iter().map(|member| member.zone.to_string()).collect();
-    assert_eq!(racks, ["local/r1", "local/r2", "local/r3"]);
+    assert_eq!(zones(&first.nodes), ["local/r1", "local/r2", "local/r3"]);
     let base_port = options.base_port.unwrap();
     assert_eq!(first.nodes[2].config.http.listen.port(), base_port + 2 + HTTP_PORT_OFFSET);
     let made = files(&options.directory);
@@ -120,14 +120,12 @@ fn an_interrupted_preparation_is_continued() {
     let site = Site::new();
     let options = site.options();
     let cluster = prepare(&options).unwrap().cluster;
-    for lost in ["n2/node.pem", "n3/quoit.toml", "client/client.toml", "client/client.pem"] {
+    for lost in ["authority.pem", "n3/quoit.toml", "client/client.toml", "client/client.pem"] {
         fs::remove_file(options.directory.join(lost)).unwrap();
     }
     let again = prepare(&options).unwrap();
     assert_eq!(again.cluster, cluster);
-    let now = std::time::SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let config = &again.nodes[1].config;
-    check_credentials(config.tls.files().unwrap(), cluster, config.node.id, now).unwrap();
+    credentials::check(&again.nodes[2].config, SystemTime::now()).unwrap();
 }
 
 #[test]
@@ -156,7 +154,7 @@ fn options_that_contradict_the_existing_cluster_are_refused() {
     let _alone = ALONE.blocking_lock();
     let site = Site::new();
     let first = UpOptions { nodes: Some(2), ..site.options() };
-    assert_eq!(prepare(&first).unwrap().nodes[0].config.cluster.replication, 2);
+    assert!(prepare(&first).unwrap().init.unwrap().contains(&"--rf=2".to_owned()));
     prepare(&first).unwrap();
     let found = first.base_port.unwrap();
     let other = UpOptions { base_port: Some(found + 8), ..first.clone() };
@@ -178,9 +176,8 @@ fn nodes_are_divided_evenly_over_datacenters_also_those_that_join_later() {
     let _alone = ALONE.blocking_lock();
     let site = Site::new();
     let first = UpOptions { nodes: Some(5), datacenters: Some(2), ..site.options() };
-    let genesis = prepare(&first).unwrap().nodes[4].config.genesis();
-    let zones: Vec<_> = genesis.members.iter().map(|member| member.zone.to_string()).collect();
-    assert_eq!(zones, ["dc1/r1", "dc1/r2", "dc1/r3", "dc2/r4", "dc2/r5"]);
+    let initial = zones(&prepare(&first).unwrap().nodes);
+    assert_eq!(initial, ["dc1/r1", "dc1/r2", "dc1/r3", "dc2/r4", "dc2/r5"]);
 
     let client = fs::read_to_string(first.directory.join("client/client.toml")).unwrap();
     assert!(client.ends_with("\ndatacenter = \"dc1\"\n"), "{client}");
@@ -192,8 +189,7 @@ fn nodes_are_divided_evenly_over_datacenters_also_those_that_join_later() {
     fs::remove_file(first.directory.join("n6/quoit.toml")).unwrap();
     let again = UpOptions { nodes: None, datacenters: None, ..first.clone() };
     let nodes = prepare(&again).unwrap().nodes;
-    let added = nodes[5..].iter().map(|node| node.config.cluster.members[0].zone.to_string());
-    assert_eq!(added.collect::<Vec<_>>(), ["dc2/r6", "dc1/r7"]);
+    assert_eq!(zones(&nodes[5..]), ["dc2/r6", "dc1/r7"]);
     let other = UpOptions { datacenters: Some(3), ..first };
     assert!(matches!(prepare(&other), Err(UpError::Contradiction { option: "--datacenters", .. })));
 }
@@ -208,10 +204,10 @@ fn more_nodes_get_directories_with_which_they_join() {
     let more = UpOptions { nodes: Some(3), ..first.clone() };
     let grown = prepare(&more).unwrap();
     assert!(!grown.is_new && grown.leaving.is_empty());
-    let ids: Vec<_> = grown.nodes.iter().map(|node| node.config.node.id.0).collect();
+    let ids: Vec<_> = grown.nodes.iter().map(|node| node.id.0).collect();
     assert_eq!(ids, [1, 2, 3]);
     let address = |index: usize| grown.nodes[index].config.node.listen.clone();
-    assert_eq!(grown.nodes[2].config.cluster.contacts, [address(0), address(1)]);
+    assert_eq!(grown.nodes[2].config.cluster.contacts, [0, 1, 2].map(address));
     assert_eq!(grown.nodes[2].config.cluster.members[0].zone.rack, "r3");
     drop(grown);
     // The files of the first node stay, and the next start needs no option.

@@ -3,18 +3,9 @@
 
 use std::fs;
 
-use quoit_sandbox::{Up, fails, http_get, succeeds, until, wanted};
+use quoit_sandbox::{fails, http_get, succeeds, until, wanted};
 
 use crate::cluster;
-
-/// Creates the directory of n4. Its list of contacts begins with its own address.
-fn invite(up: &Up) {
-    let [own, other] = [3, 0].map(|index| format!("127.0.0.1:{}", up.base_port() + index));
-    let mut invite = up.quoit();
-    invite.args(["ca", "invite", "--address", &own, "--zone", "local/r4"]);
-    invite.args(["--contact", &own, "--contact", &other, "--dir"]).arg(&up.directory);
-    assert_eq!(succeeds(invite.arg("--out").arg(up.directory.join("n4"))), "invited n4\n");
-}
 
 #[test]
 #[ignore = "slow: .ci/deep stories"]
@@ -24,8 +15,8 @@ fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
     for cart in 0..50 {
         up.run(&["put", "carts", &format!("cart {cart}"), "apples", "--level", "all"]);
     }
-    invite(&up);
-    let mut node = up.env("QUOIT_HTTP_DATA", "true").serve("n4");
+    up.add_node(4);
+    let node = up.env("QUOIT_HTTP_DATA", "true").serve("n4");
     until("the join is staged", || wanted(up.run(&["plan"]), |plan| plan.contains("n4")));
     // The node does not serve yet, but its HTTP server reaches the cluster through its contacts.
     let tables = until("n4 lists the tables", || {
@@ -38,24 +29,26 @@ fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
 
     up.run(&["leave", "n4"]);
     up.run(&["apply", "--wait"]);
-    assert_eq!(node.exit_code(), Some(0));
+    until("n4 has left", || {
+        wanted(http_get(up.http_address(3), "/readyz")?, |it| it.body.contains("has left"))
+    });
+    node.stop();
     assert_eq!(up.run(&["keys", "carts"]).lines().count(), 50);
 
-    // The cluster refuses the id, also if the node's data is gone.
-    fs::remove_dir_all(up.directory.join("n4/data")).expect("the node has stopped");
-    assert_eq!(up.serve("n4").exit_code(), Some(2));
+    let _node = up.serve("n4");
+    until("the name gets another id", || wanted(up.run(&["plan"]), |it| it.contains("n5 joins")));
     up.stop();
 }
 
 #[test]
 #[ignore = "slow: .ci/deep stories"]
-fn an_invited_node_with_the_sections_of_a_member_replaces_a_lost_one() {
+fn a_new_node_with_the_sections_of_a_member_replaces_a_lost_one() {
     let up = cluster().start();
     up.run(&["tables", "create", "carts"]);
     up.run(&["put", "carts", "alice", "apples", "--level", "all"]);
     up.kill("n3");
     up.wait_for_states(&["serving", "serving", "down"]);
-    invite(&up);
+    up.add_node(4);
     up.edit_config("n4", |text| {
         format!("{text}\n[http]\ndata = true\n[s3]\nlisten = \"{}\"\n", up.s3_address(3))
     });
@@ -70,6 +63,41 @@ fn an_invited_node_with_the_sections_of_a_member_replaces_a_lost_one() {
             it.body == "apples"
         })
     });
+}
+
+#[test]
+fn members_with_ids_and_a_list_refill_a_lost_disk_and_take_a_node_with_a_name() {
+    let launcher = cluster().with_authority();
+    let up = launcher.start();
+    up.run(&["tables", "create", "carts"]);
+    up.run(&["put", "carts", "alice", "apples", "--level", "all"]);
+    up.stop();
+    // Give the nodes the files of an earlier release.
+    let entry = |number: u16| {
+        let port = launcher.base_port() + number - 1;
+        format!("[[cluster.members]]\nid = 'n{number}'\naddress = '127.0.0.1:{port}'\n")
+    };
+    let list = [1, 2, 3].map(entry).concat();
+    for node in ["n1", "n2", "n3"] {
+        let folder = launcher.directory.join(node);
+        for file in ["node.pem", "node.key"] {
+            fs::remove_file(folder.join(file)).expect("up made it");
+        }
+        let mut issue = launcher.command(&["ca", "issue", "--node", node, "--dir"]);
+        succeeds(issue.arg(&launcher.directory).arg("--out").arg(folder));
+        launcher.edit_config(node, |text| {
+            let (before, _) = text.split_once("contacts =").expect("the last setting");
+            let before = before.replace("name =", "id =").replace("zone =", "# zone =");
+            format!("{before}vnodes = 16\nreplication = 3\n{list}")
+        });
+    }
+    fs::remove_dir_all(launcher.directory.join("n2/data")).expect("the node has stopped");
+
+    let up = launcher.nodes(4).start();
+    up.wait_for_states(&["serving"; 4]);
+    assert!(fs::read_to_string(up.config("n4")).expect("up made it").contains("name = \"n4\""));
+    assert_eq!(up.run(&["get", "carts", "alice", "--level", "all"]).trim(), "apples");
+    up.stop();
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn wait_for(log: &Path, text: &str) {
 
 #[test]
 fn a_reload_applies_all_files_or_none() {
-    let launcher = cluster().nodes(1);
+    let launcher = cluster().nodes(1).with_authority();
     let directory = &launcher.directory;
     let up = launcher.start();
     let (node, client) = (directory.join("n1"), directory.join("client"));
@@ -32,7 +32,7 @@ fn a_reload_applies_all_files_or_none() {
 
     // Reload with new certificates, another log level, and a setting that needs a restart.
     let new = launcher.path("new");
-    let issue = ["ca", "issue", "--node", "n1", "--dir"];
+    let issue = ["ca", "issue", "--node-name", "n1", "--dir"];
     succeeds(up.quoit().args(issue).arg(directory).arg("--out").arg(&new));
     for name in ["node.pem", "node.key"] {
         fs::rename(new.join(name), node.join(name)).expect("one file system");
@@ -56,7 +56,7 @@ fn a_reload_applies_all_files_or_none() {
 
 #[test]
 fn the_reload_command_reports_the_outcome() {
-    let launcher = cluster().nodes(1);
+    let launcher = cluster().nodes(1).with_authority();
     let directory = &launcher.directory;
     let up = launcher.start();
     let (node, client) = (directory.join("n1"), directory.join("client"));
@@ -104,6 +104,7 @@ fn in_a_terminal_sighup_reloads_until_the_terminal_is_closed() {
         return;
     }
     let launcher = cluster().nodes(1);
+    launcher.start().stop();
     let log = launcher.path("log.txt");
     fs::write(&log, "").expect("ours");
     // `script` runs the node in a pseudoterminal.

@@ -110,7 +110,7 @@ impl Cluster {
 
 #[test]
 fn roles_are_kept_changed_and_revoked_while_the_cluster_serves() {
-    let cluster = Cluster(cluster().start());
+    let cluster = Cluster(cluster().with_authority().start());
     for words in ["tables create carts", "tables create salaries", "put carts one apple"] {
         cluster.does("data/client", words);
     }
@@ -368,11 +368,8 @@ fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
     cluster.configure("[tls]", "revoked = '../revoked.pem'").configure("[[access.clients]]", role);
     cluster.reload();
 
-    let (place, port) = (cluster.node(4), cluster.base_port() + 3);
-    let (dir, out) = (data.display(), place.display());
-    let words =
-        format!("ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {dir} --out {out}");
-    cluster.does("data/client", &words);
+    let place = cluster.node(4);
+    cluster.add_node(4);
     let is_staged = || cluster.does("data/client", "plan").contains("n4 joins");
     // Returns what the node has written if it ends by itself, and `None` if it stages its join.
     let try_to_join = || {
@@ -401,7 +398,7 @@ fn a_node_joins_only_with_the_roles_and_revocations_of_the_members() {
 
 #[test]
 fn an_authority_is_replaced_without_failed_requests() {
-    let cluster = Cluster(cluster().start());
+    let cluster = Cluster(cluster().with_authority().start());
     cluster.does("data/client", "tables create carts");
     // Copy a client's directory, whose certificate will not be renewed.
     fs::create_dir(cluster.path("left")).expect("ours");

@@ -21,6 +21,7 @@ const EXPOSURE_MAX: &str = "--threshold=20";
 /// Installs the units as the Debian package does, with a shorter watchdog interval for the tests.
 const INSTALL: &str = "
 install -m 644 /mnt/units/*.service /etc/systemd/system/
+install -D /mnt/units/instances /usr/lib/quoit/instances
 install -D -m 644 /mnt/units/quoit.sysusers /usr/lib/sysusers.d/quoit.conf
 systemd-sysusers quoit.conf
 install -d -m 2750 -o root -g quoit /etc/quoit
@@ -30,15 +31,20 @@ printf '[Service]\\nWatchdogSec=8s\\nRestartMaxDelaySec=1s\\n' > /run/systemd/sy
 systemctl daemon-reload
 ";
 
-/// Replaces all certificates by new ones of the same authority, and reloads the nodes.
+/// Adds a second secret, and reloads the nodes.
 const RENEW: &str = "
-for node in n1 n2 n3; do
-    quoit ca issue --dir /etc/quoit/authority --node $node --out /tmp/new/$node
-    chgrp quoit /tmp/new/$node/node.key
-    chmod 640 /tmp/new/$node/node.key
-    mv /tmp/new/$node/node.key /tmp/new/$node/node.pem /etc/quoit/$node/
-done
+quoit ca secret /tmp/second
+cat /tmp/second >> /etc/quoit/secret
 systemctl reload quoit@1 quoit@2 quoit@3
+";
+
+/// Gives stopped instances the files that an earlier release has made: ids and certificates in place of the secret.
+const AS_EARLIER_RELEASE: &str = "
+for node in n1 n2 n3; do
+    quoit ca issue --secret-file /etc/quoit/secret --node $node --out /etc/quoit/$node
+    chmod 640 /etc/quoit/$node/node.key
+done
+rm /etc/quoit/secret
 ";
 
 fn units() -> PathBuf {
@@ -95,7 +101,7 @@ impl Container {
 fn three_instances_are_restarted_reloaded_under_load_and_stopped_in_order() {
     let Some(host) = installed() else { return };
 
-    // Start all instances. Their certificates are created automatically, and a unit is active as soon as its node
+    // Start all instances. Their secret and their cluster are created automatically, and a unit is active as soon as its node
     // serves.
     host.run("systemctl start quoit@1 quoit@2 quoit@3");
     for instance in 1..=3 {
@@ -160,9 +166,7 @@ fn reload_under_load(host: &Container) {
 
 /// A reload with files that a start would refuse fails, and changes nothing.
 fn refuse_what_is_wrong(host: &Container) {
-    host.run(
-        "cp -p /etc/quoit/n3/node.pem /tmp/node.pem; cp /etc/quoit/n2/node.pem /etc/quoit/n3/",
-    );
+    host.run("cp -p /etc/quoit/quoit.toml /tmp/; echo 'wrong = 1' >> /etc/quoit/quoit.toml");
     host.fails("systemctl reload quoit@3");
     host.run("systemctl kill --kill-who=main --signal=HUP quoit@3");
     host.wait("journalctl --output=cat --unit=quoit@3", |log| {
@@ -170,7 +174,7 @@ fn refuse_what_is_wrong(host: &Container) {
     });
     host.run("quoit get greetings hello --level all");
     assert_eq!(host.property(3, "ActiveState"), "active");
-    host.run("mv /tmp/node.pem /etc/quoit/n3/; systemctl reload quoit@3");
+    host.run("mv /tmp/quoit.toml /etc/quoit/; systemctl reload quoit@3");
 }
 
 /// Stops the first node while requests are running: it finishes those that it has begun, and clients send further
@@ -205,10 +209,12 @@ fn stop_in_order(host: &Container) {
 #[ignore = "slow: .ci/deep stories"]
 fn systemd_retries_a_failed_start_but_not_a_wrong_configuration() {
     let Some(host) = installed() else { return };
-    // Create the certificates now: the unit does it only while all members are on loopback.
-    host.run("systemctl start quoit-certificates");
-    host.run("sed -i 's/127.0.0.1:7101/192.0.2.1:7101/' /etc/quoit/quoit.toml");
-    host.run("systemctl start --no-block quoit@1 quoit@2 quoit@3");
+    host.run("systemctl start quoit@1 quoit@2 quoit@3; systemctl stop quoit@1");
+    host.run(
+        "cd /run/systemd/system; mkdir quoit@1.service.d
+         printf '[Service]\\nEnvironment=QUOIT_NODE_LISTEN=192.0.2.1:7101\\n' > quoit@1.service.d/listen.conf
+         systemctl daemon-reload; systemctl start --no-block quoit@1",
+    );
     host.wait("systemctl show --value -p NRestarts quoit@1", |restarts| {
         restarts.trim().parse().is_ok_and(|restarts: u32| restarts > 6)
     });
@@ -216,17 +222,29 @@ fn systemd_retries_a_failed_start_but_not_a_wrong_configuration() {
     assert!(log.contains("192.0.2.1:7101 is not an address of this machine"), "{log}");
     host.run("ip address add 192.0.2.1/32 dev lo");
     host.wait("systemctl show --value -p ActiveState quoit@1", |state| state.trim() == "active");
-    // A start with wrong certificates is not tried again.
-    host.run("systemctl stop quoit@1; cp -p /etc/quoit/n2/node.pem /etc/quoit/n1/");
+    // A start with a wrong secret is not tried again.
+    host.run("systemctl stop quoit@1; echo short > /etc/quoit/secret");
     host.fails("systemctl start quoit@1");
     assert_eq!(host.property(1, "ActiveState"), "failed");
     assert_eq!(host.property(1, "ExecMainStatus"), "2");
 }
 
 #[test]
-fn systemd_does_not_restart_a_node_that_has_left_the_cluster() {
+fn instances_with_ids_keep_their_data_and_are_not_restarted_after_they_have_left() {
     let Some(host) = installed() else { return };
     host.run("systemctl start quoit@1 quoit@2 quoit@3");
+    host.run("quoit tables create greetings --n 2; quoit put greetings hello world");
+    host.run("systemctl stop quoit@1 quoit@2 quoit@3");
+    host.run(AS_EARLIER_RELEASE);
+    host.run("systemctl start quoit@1 quoit@2 quoit@3; test ! -e /etc/quoit/secret");
+    assert_eq!(host.run("quoit get greetings hello"), "world");
+    // The package keeps a configuration that was changed, with its list of members.
+    host.run(
+        "for n in 1 2 3; do
+             printf '[[cluster.members]]\\nid = \"n%s\"\\naddress = \"127.0.0.1:710%s\"\\n' $n $n
+         done > /etc/quoit/quoit.toml
+         systemctl restart quoit@3",
+    );
     host.run("quoit leave n3; quoit apply --wait");
     host.wait("systemctl show --value -p ActiveState quoit@3", |state| state.trim() == "inactive");
     // An enabled unit starts again when the host boots.
@@ -248,51 +266,23 @@ fn a_purge_leaves_no_links_of_enabled_units() {
 }
 
 #[test]
-fn the_packaged_configuration_is_checked_for_each_node_with_certificates() {
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let directory = scratch.path();
-    let config = directory.join("quoit.toml");
-    fs::copy(units().join("quoit.toml"), &config).expect("ours");
-    let check = || {
-        let mut check = Command::new(PROGRAM);
-        let output = check.args(["serve", "--check", "--config"]).arg(&config).output();
-        let output = output.expect("the program runs");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        (output.status.code(), text(&output.stdout), text(&output.stderr))
-    };
-    let (code, _, error) = check();
-    assert_eq!(code, Some(2), "{error}");
-    assert!(error.contains("quoit ca members --config"), "it says what is missing: {error}");
-
-    let mut members = Command::new(PROGRAM);
-    members.args(["ca", "members", "--config"]).arg(&config).arg("--dir").arg(directory);
-    assert!(members.output().expect("the program runs").status.success());
-    let (code, settings, error) = check();
-    assert_eq!(code, Some(0), "{error}");
-    assert!(error.contains("n1, n2, n3: "), "{error}");
-    assert!(settings.contains("id = \"n1\""), "{settings}");
-
-    fs::copy(directory.join("n2/node.pem"), directory.join("n3/node.pem")).expect("ours");
-    let (code, _, error) = check();
-    assert!(code == Some(2) && error.contains("n3/node.key"), "{error}");
-
-    let text = fs::read_to_string(&config).expect("ours");
-    fs::write(&config, text.replace("[storage]", "[storag]")).expect("ours");
-    for node in ["n1", "n2", "n3"] {
-        fs::remove_dir_all(directory.join(node)).expect("ours");
-    }
-    let (code, _, error) = check();
-    assert!(code == Some(2) && error.contains("did you mean [storage]"), "{error}");
-}
-
-#[test]
 fn the_units_are_hardened_and_differ_only_where_they_must() {
     let text = |name: &str| fs::read_to_string(units().join(name)).expect("a unit");
     let settings = |name: &str| {
-        let text = text(name);
+        let text = text(name).replace(
+            "/usr/lib/quoit/instances serve %i",
+            "/usr/bin/quoit serve --config %E/quoit/quoit.toml",
+        );
         let kept = text.lines().filter(|line| {
-            let differs =
-                ["#", "Description=", "Environment=", "StateDirectory=", "Wants=", "After="];
+            let differs = [
+                "#",
+                "Description=",
+                "Environment=",
+                "StateDirectory=",
+                "Wants=",
+                "After=",
+                "SyslogIdentifier=",
+            ];
             !differs.iter().any(|start| line.starts_with(start))
         });
         kept.map(ToOwned::to_owned).collect::<Vec<_>>()

@@ -16,7 +16,7 @@ use quoit_protocol::access::TokenText;
 use quoit_ring::access::AccessToken;
 
 use super::file::{read, write_new};
-use super::{AuthorityError, OWNER_ONLY, hex, random};
+use super::{AUTHORITY_KEY, AuthorityError, OWNER_ONLY, hex, random};
 
 /// File name of the token secret.
 pub const CLUSTER_SECRET: &str = "cluster.secret";
@@ -99,7 +99,8 @@ pub fn token_hash(token: &[u8]) -> [u8; 32] {
 /// secret. The copy gets the mode of the node's key.
 pub fn hand_out_secret(authority: &Path, node: &Path) -> Result<(), AuthorityError> {
     let (original, copy) = (authority.join(CLUSTER_SECRET), node.join(CLUSTER_SECRET));
-    if !original.exists() && !copy.exists() {
+    // Without a key, the directory has a shared secret, from which the token secret follows.
+    if !original.exists() && !copy.exists() && authority.join(AUTHORITY_KEY).exists() {
         // An error means that another process was faster, or that the authority is on a medium that cannot be written.
         // Certificates must still be issued then: only new tokens need the secret.
         let _ = write_new(&original, &format!("{}\n", hex(&random::<32>()?)), OWNER_ONLY);
@@ -145,6 +146,7 @@ mod tests {
     #[test]
     fn all_nodes_get_the_same_secret() {
         let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join(AUTHORITY_KEY), "").unwrap();
         let copies = ["n1", "n2", "n1"].map(|node| {
             let node = directory.path().join(node);
             hand_out_secret(directory.path(), &node).unwrap();

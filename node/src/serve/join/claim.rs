@@ -9,7 +9,7 @@ use quoit_protocol::members::MembersChange;
 use super::{Candidate, JoinClusterError, Problem};
 
 /// The status of a node with a name whose join is staged.
-const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
+pub const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
 /// Why a claim has no answer.
 const NO_MAJORITY: &str = "no majority of the voters has given this node its id: start them, or see \
                            `quoit recover --help` if their data is lost";

@@ -58,13 +58,13 @@ impl Cluster {
 
 #[test]
 fn a_change_holds_on_open_connections_in_all_datacenters_when_its_command_ends() {
-    change_rules(&Cluster(cluster().datacenters(3).start()).with_carts());
+    change_rules(&Cluster(cluster().datacenters(3).with_authority().start()).with_carts());
 }
 
 #[test]
 #[ignore = "slow: .ci/deep stories"]
 fn a_change_holds_at_the_ports_of_all_shards() {
-    let cluster = Cluster(cluster().datacenters(3).start()).with_carts();
+    let cluster = Cluster(cluster().datacenters(3).with_authority().start()).with_carts();
     cluster.fails("shop", "shards 2 --yes", 5, "admin is needed");
     cluster.does(ADMIN, "shards 2 --yes");
     change_rules(&cluster);
@@ -178,14 +178,7 @@ fn imported_rules_hold_on_a_node_that_joins_without_any_files() {
     cluster.fails(ADMIN, "token create shop --role admin", 2, "shop has a role already");
     cluster.fails(ADMIN, "access import", 0, "1 client, 1 token and 1 revocation");
 
-    let (data, port) = (cluster.path("data"), cluster.base_port() + 3);
-    let data = data.display();
-    cluster.does(
-        ADMIN,
-        &format!(
-            "ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {data} --out {data}/n4"
-        ),
-    );
+    cluster.add_node(4);
     let _node = cluster.serve_http(4);
     until("n4 is staged", || cluster.does(ADMIN, "plan").contains("n4 joins"));
     assert_eq!(cluster.http_of(4, "GET", KEY, "", "").0, 503, "it is no member yet");

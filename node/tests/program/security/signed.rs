@@ -85,7 +85,7 @@ impl Cluster {
 
 #[test]
 fn tokens_sign_requests_at_every_node_and_their_roles_hold() {
-    let cluster = Cluster(cluster().start());
+    let cluster = Cluster(cluster().with_authority().start());
     // The first rule, and the first schema, need connections between all members.
     cluster.until_done("access forget --default");
     without_tokens_any_signature_is_accepted(&cluster);
@@ -243,14 +243,8 @@ fn the_secret_can_be_replaced(cluster: &Cluster, shop: Key<'_>) {
 
 fn a_token_signs_at_a_new_node_and_is_in_no_file(cluster: &Cluster, shop: Key<'_>) {
     cluster.does(ADMIN, "snapshot create first");
-    let (data, port) = (cluster.path("data"), cluster.base_port() + 3);
-    let shown = data.display();
-    cluster.does(
-        ADMIN,
-        &format!(
-            "ca invite --address 127.0.0.1:{port} --zone local/r4 --dir {shown} --out {shown}/n4"
-        ),
-    );
+    let data = cluster.path("data");
+    cluster.add_node(4);
     let _node = cluster.serve_http(4);
     until("n4 is staged", || cluster.does(ADMIN, "plan").contains("n4 joins"));
     cluster.does(ADMIN, "apply --yes");
