@@ -2,31 +2,27 @@
 
 mod asking;
 mod https;
-mod invite;
 mod revoke;
 mod secret;
 
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use quoit_certificates::authority::{
-    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, MembersError, Subject, hand_out_secret,
-    note_issued, prepare_members, put_renewed, show,
+    AUTHORITY_DAYS, Authority, AuthorityError, LEAF_DAYS, Subject, hand_out_secret, put_renewed,
+    show,
 };
 use quoit_certificates::bearer::UNNAMED;
 use quoit_cli::{CommandError, ConnectionOptions, Output, note, write_out};
-use quoit_client::with_sources;
 use quoit_protocol::rights::{Grant, ParseRoleError, Role};
 use quoit_ring::{Address, ClusterId, NodeId, NodeName, ParseClusterIdError};
 
 pub use https::HttpsArguments;
-pub use invite::InviteArguments;
 pub use revoke::RevokeArguments;
 pub use secret::{SecretArguments, identify};
-
-use crate::config::{Config, ConfigError};
 
 /// The commands of `quoit ca`.
 #[derive(Debug, Subcommand)]
@@ -35,12 +31,14 @@ pub enum CaCommand {
     Init(InitArguments),
     Secret(SecretArguments),
     Issue(IssueArguments),
-    Invite(InviteArguments),
     Renew(RenewArguments),
     Revoke(RevokeArguments),
     Show(ShowArguments),
-    Members(MembersArguments),
     Https(HttpsArguments),
+    #[command(hide = true, disable_help_flag = true)]
+    Invite(RemovedArguments),
+    #[command(hide = true, disable_help_flag = true)]
+    Members(RemovedArguments),
 }
 
 /// Create an authority, with a new cluster id.
@@ -65,7 +63,7 @@ pub struct IssueArguments {
     /// The directory of the authority, or of `quoit up`. Without it, --secret-file is the authority.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// The node's id, such as n1.
+    /// The id of an existing member without a name, such as n1.
     #[arg(long, value_name = "ID", required_unless_present_any = ["for_client", "node_name"])]
     node: Option<NodeId>,
     /// The node's name, for a node with `[node] name`.
@@ -128,21 +126,11 @@ pub struct ShowArguments {
     authority: Option<PathBuf>,
 }
 
-/// Create the certificates of all members in a configuration.
-///
-/// Creates DIR/authority (keep it safe), DIR/n1 and so on for the nodes, and DIR/client with the role admin. Existing
-/// files stay as they are.
+/// A command of earlier releases, which only says what to do instead.
 #[derive(Debug, Args)]
-pub struct MembersArguments {
-    /// The configuration that lists the members.
-    #[arg(long, value_name = "FILE", default_value = "/etc/quoit/quoit.toml")]
-    config: PathBuf,
-    /// The directory for the files.
-    #[arg(long, value_name = "DIR", default_value = "/etc/quoit")]
-    dir: PathBuf,
-    /// Create an authority only if all members are on this machine (on loopback).
-    #[arg(long)]
-    one_host: bool,
+pub struct RemovedArguments {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    ignored: Vec<OsString>,
 }
 
 /// Why a command of `quoit ca` failed.
@@ -151,12 +139,18 @@ pub enum CaError {
     /// The authority or a certificate cannot be created or used.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
-    /// The members' certificates cannot be created.
-    #[error(transparent)]
-    Members(#[from] MembersError),
-    /// The configuration that lists the members cannot be used.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
+    /// `quoit ca invite` was called. Nothing was done.
+    #[error(
+        "`quoit ca invite` was removed: start the new node with [node] name and [cluster] contacts, and the cluster gives \
+         it an id; in a cluster without a secret, create its certificate with `quoit ca issue --node-name NAME`"
+    )]
+    Invite,
+    /// `quoit ca members` was called. Nothing was done.
+    #[error(
+        "`quoit ca members` was removed: create a secret with `quoit ca secret`, start nodes with [node] name and \
+         [cluster] contacts, and run `quoit init`; for a member of an existing cluster, use `quoit ca issue --node ID`"
+    )]
+    Members,
     /// Neither a directory nor a secret is named.
     #[error(
         "name the authority: its directory with --dir, or the cluster's secret with --secret-file"
@@ -168,23 +162,6 @@ pub enum CaError {
     /// Two settings, of which neither overrules the other, name different clusters. Nothing was done.
     #[error("the settings name two clusters: {0}; remove one of them")]
     TwoClusters(String),
-    /// The id belongs to another node, or did. No file was written.
-    #[error(
-        "{0} was used before, and ids are never used again: choose another one, or leave it out. For a new certificate \
-         of the same node, run `quoit ca issue --node {0}`"
-    )]
-    UsedId(NodeId),
-    /// The cluster cannot be reached. No file was written.
-    #[error("the cluster has to say which ids are free, and who its members are: {0}")]
-    Client(CommandError),
-    /// The cluster has no record yet, because most of its nodes have never run. No file was written.
-    #[error("the cluster has not begun to serve yet: start its nodes first")]
-    NoRecord,
-    /// The client's configuration belongs to another cluster than the authority. No file was written.
-    #[error(
-        "--client is for another cluster than the authority: name a member of the authority's cluster with --contact"
-    )]
-    OtherCluster,
     /// The system refuses what a connection needs. No file was written.
     #[error("the system refuses what a connection needs")]
     Runtime(#[source] std::io::Error),
@@ -200,22 +177,13 @@ impl CaError {
     /// Whether the request itself is wrong, so that it would always be refused. Otherwise the system failed.
     pub fn is_bad_input(&self) -> bool {
         match self {
-            Self::Authority(error) | Self::Members(MembersError::Authority(error)) => {
-                error.is_bad_input()
-            }
-            Self::Members(MembersError::SeveralHosts { .. })
-            | Self::Config(_)
+            Self::Authority(error) => error.is_bad_input(),
+            Self::Invite
+            | Self::Members
             | Self::NoAuthority
             | Self::ClusterId(_)
-            | Self::TwoClusters(_)
-            | Self::UsedId(_)
-            | Self::Client(CommandError::BadInput(_))
-            | Self::OtherCluster => true,
-            Self::Client(_)
-            | Self::NoRecord
-            | Self::NotInForce(_)
-            | Self::Runtime(_)
-            | Self::Output(_) => false,
+            | Self::TwoClusters(_) => true,
+            Self::NotInForce(_) | Self::Runtime(_) | Self::Output(_) => false,
         }
     }
 }
@@ -242,11 +210,11 @@ pub fn run(command: &CaCommand, options: &ConnectionOptions) -> Result<(), CaErr
         CaCommand::Init(arguments) => init(arguments),
         CaCommand::Secret(arguments) => secret::create(arguments, options.json),
         CaCommand::Issue(arguments) => issue(arguments, options),
-        CaCommand::Invite(arguments) => invite::invite(arguments, options),
+        CaCommand::Invite(_) => Err(CaError::Invite),
         CaCommand::Renew(arguments) => renew(arguments),
         CaCommand::Revoke(arguments) => revoke::revoke(arguments, options),
         CaCommand::Show(arguments) => show_files(arguments, options.json),
-        CaCommand::Members(arguments) => members(arguments),
+        CaCommand::Members(_) => Err(CaError::Members),
         CaCommand::Https(arguments) => https::run(arguments),
     }
 }
@@ -281,12 +249,6 @@ fn issue(arguments: &IssueArguments, options: &ConnectionOptions) -> Result<(), 
     let is_client = matches!(subject, Subject::Client(_));
     if let (Some(directory), false) = (&arguments.dir, is_client) {
         hand_out_secret(directory, &arguments.out)?;
-    }
-    if let (Some(directory), Some(node)) = (&arguments.dir, arguments.node)
-        && let Err(error) = note_issued(directory, [node])
-    {
-        let reason = with_sources(&error);
-        note(&format!("never use the id {node} for another node; it could not be noted: {reason}"));
     }
     let contacts =
         [&arguments.contact_point, &options.contact].into_iter().find(|it| !it.is_empty());
@@ -339,14 +301,6 @@ fn show_files(arguments: &ShowArguments, json: bool) -> Result<(), CaError> {
         text = format!("{}\n", serde_json::Value::Array(documents));
     }
     write_out(text.as_bytes()).map_err(CaError::Output)
-}
-
-fn members(arguments: &MembersArguments) -> Result<(), CaError> {
-    let members = Config::load_members(&arguments.config)?;
-    let directory: &Path = &arguments.dir;
-    let prepared = prepare_members(directory, &members, arguments.one_host, SystemTime::now())?;
-    tell(&format!("cluster {}", prepared.cluster))?;
-    prepared.made.iter().try_for_each(|place| tell(&format!("made {}", place.display())))
 }
 
 /// Writes a line about what a command has done.

@@ -10,7 +10,6 @@ mod backup;
 mod directories;
 mod document;
 mod http;
-mod instances;
 mod limits;
 mod logs;
 mod members;
@@ -35,11 +34,7 @@ use std::path::{Path, PathBuf};
 use quoit_backup::BackupSettings;
 use quoit_certificates::credentials::CredentialSource;
 use quoit_certificates::roles::AccessSettings;
-use quoit_cli::command;
-use quoit_core::handshake::Genesis;
-use quoit_ring::{
-    Address, ClusterId, Member, Names, Naming, NodeId, NodeName, ShardCount, VnodeCount,
-};
+use quoit_ring::{Address, ClusterId, Member, Names, Naming, NodeId, NodeName};
 use quoit_server::audit::AuditSettings;
 use quoit_server::clock::OFFSET_MS_LIMIT;
 use quoit_server::telemetry::TelemetrySettings;
@@ -56,7 +51,7 @@ pub use storage::{RepairSettings, StorageSettings};
 
 use crate::dev::DevSettings;
 use document::Document;
-use members::{http_listen, read_cluster, read_members, read_node};
+use members::{http_listen, read_cluster, read_node};
 
 /// The UDP address on which a node listens for peers and clients, if neither `[node]` nor the list of members has
 /// one.
@@ -65,8 +60,6 @@ pub const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LO
 pub const HTTP_PORT_OFFSET: u16 = 100;
 /// Maximum of `[node] distance_ms`.
 pub const DISTANCE_MS_MAX: u32 = 2_000;
-/// The default N of a cluster with at least as many members.
-pub const REPLICATION: u8 = 3;
 
 /// Stands for the id of a node with a name, until the node has found it.
 pub const NO_ID: NodeId = NodeId(0);
@@ -87,7 +80,7 @@ pub struct Config {
     pub http: HttpSettings,
     /// `[s3]`: the S3 endpoint.
     pub s3: S3Settings,
-    /// `[cluster]`: the cluster's id and its initial members.
+    /// `[cluster]`: the cluster's id, and where its members are.
     pub cluster: ClusterSettings,
     /// `[tls]`: the source of the node's credentials.
     pub tls: CredentialSource,
@@ -171,26 +164,18 @@ impl NodeSettings {
     }
 }
 
-/// `[cluster]`. All initial members have the same settings here. A node that joins later has `contacts` instead of
-/// `vnodes`, `replication` and `members`.
+/// `[cluster]`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
     /// `id`: the cluster's id. Default: the id in the certificate of the cluster's authority, or that of the secret.
     pub id: ClusterId,
-    /// `vnodes`: Q, the number of virtual nodes.
-    pub vnodes: VnodeCount,
-    /// `shards`: the number of shards with which a new cluster begins. Default: by the cores of the host.
-    pub shards: Option<ShardCount>,
-    /// `replication`: number of owners of each virtual node, at most the number of members.
-    pub replication: u8,
-    /// `[[cluster.members]]`: the initial members, ascending by id. With `contacts`: only this node, with its zone and
-    /// capacity from `[node]`.
+    /// With `contacts`: only this node, with its zone and capacity from `[node]`. Otherwise `[[cluster.members]]`, ascending by
+    /// id: the list from which an earlier release has created the cluster.
     pub members: Vec<Member>,
     /// The names and host names of `members`. Until the node has resolved a host name, the member has the address that says
     /// "any".
     pub names: Names,
-    /// `contacts`: addresses of some members. A node with this setting never creates a cluster by
-    /// itself. Empty if the file lists the initial members instead.
+    /// `contacts`: addresses of some members. Empty if the file lists members instead: see [`Config::known_addresses`].
     pub contacts: Vec<Address>,
 }
 
@@ -233,23 +218,6 @@ pub enum ConfigError {
     WrongVariables {
         /// All mistakes.
         problems: Vec<Problem>,
-    },
-    /// The file is the same for all members, and no member has certificates on this host. Create the certificates, or
-    /// copy them from the host on which they were created.
-    #[error(
-        "no member that {} lists has certificates in {}; create them with `{} ca members --config {} --dir {}`, \
-         on one host for all members, or fill in [node] and [tls] for a single node",
-        path.display(),
-        directory.display(),
-        command::program(),
-        command::file(path),
-        command::file(directory)
-    )]
-    NoCertificates {
-        /// The file.
-        path: PathBuf,
-        /// Where the members' directories are expected.
-        directory: PathBuf,
     },
 }
 
@@ -372,31 +340,6 @@ impl Config {
         self.cluster.members.iter_mut().for_each(|own| own.id = id);
         self.node.id = id;
         self
-    }
-
-    /// Reads only the ids and addresses of the initial members from a file, ascending by id. The other sections may be incomplete.
-    ///
-    /// # Errors
-    /// See [`ConfigError`].
-    pub fn load_members(path: &Path) -> Result<Vec<(NodeId, Address)>, ConfigError> {
-        let text =
-            read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let wrong = |problems| ConfigError::Wrong { path: path.to_owned(), problems };
-        let nothing = BTreeMap::new();
-        let mut document =
-            Document::parse(&text, &nothing).map_err(|problem| wrong(vec![problem]))?;
-        let members = document.section("cluster", read_members);
-        if document.problems.is_empty() { Ok(members) } else { Err(wrong(document.problems)) }
-    }
-
-    /// The data from which the first cluster record is made.
-    pub fn genesis(&self) -> Genesis {
-        Genesis {
-            cluster: self.cluster.id,
-            vnodes: self.cluster.vnodes,
-            replication: self.cluster.replication,
-            members: self.cluster.members.clone(),
-        }
     }
 
     /// The settings of the gateway behind all endpoints.

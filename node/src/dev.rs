@@ -24,6 +24,8 @@ use crate::up::UpError;
 
 /// The port at which programs for tests expect a local DynamoDB.
 const PORT: u16 = 8000;
+/// Q, the number of virtual nodes. Scans take time for each.
+pub(crate) const VNODES: u32 = 16;
 /// How often the node is asked whether it serves, during its start.
 const READY_POLL: Duration = Duration::from_millis(2);
 /// Deadline of one attempt to reach the node as a client.

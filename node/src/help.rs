@@ -16,7 +16,7 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 /// The heading of the options that say how to reach the cluster.
 const CONNECTING: &str = "Options for connecting";
 /// The commands that ignore those options. Only `mirror` uses one of them, the timeout.
-const UNCONNECTED: [&str; 14] = [
+const UNCONNECTED: [&str; 13] = [
     "up",
     "dev",
     "serve",
@@ -29,7 +29,6 @@ const UNCONNECTED: [&str; 14] = [
     "ca secret",
     "ca renew",
     "ca show",
-    "ca members",
     "ca https",
 ];
 

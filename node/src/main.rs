@@ -353,29 +353,22 @@ fn start_again() -> std::io::Error {
     std::io::Error::new(error.kind(), text)
 }
 
-/// `quoit serve --check`. If the instances of `quoit@.service` share the file, it is checked for each node of this
-/// host.
+/// `quoit serve --check`.
 fn check(options: &ServeArguments) -> Result<(), CommandError> {
-    let environment = environment();
-    let instances = options.config.as_ref().map(|path| Config::load_instances(path, &environment));
-    let configs = match instances.transpose().map_err(bad_input)?.flatten() {
-        Some(configs) => configs,
-        None => vec![options.source().load(&environment).map_err(bad_input)?],
-    };
-    for config in &configs {
-        check_node(config)?;
-        // A node starts and reloads without these files, and then reports that its backups fail.
-        if !options.begin_reload {
-            config.backup.check_files().map_err(bad_input)?;
+    let config = load_checked(&options.source()).map_err(|error| {
+        // The file that the instances of quoit@.service share names no node.
+        if options.config.is_some() && error.to_string().contains("node.name: is missing") {
+            return error
+                .advised("for the unit quoit@1, run `/usr/lib/quoit/instances serve 1 --check`");
         }
+        error
+    })?;
+    // A node starts and reloads without these files, and then reports that its backups fail.
+    if !options.begin_reload {
+        config.backup.check_files().map_err(bad_input)?;
     }
     if !options.quiet {
-        if configs.len() > 1 {
-            let nodes: Vec<String> = configs.iter().map(|config| config.node.label()).collect();
-            let (all, first) = (nodes.join(", "), &nodes[0]);
-            note(&format!("{all}: the configuration is right; these are the settings of {first}"));
-        }
-        write_out(configs[0].to_toml().as_bytes()).map_err(not_done)?;
+        write_out(config.to_toml().as_bytes()).map_err(not_done)?;
     }
     if options.begin_reload {
         quoit_server::service_manager::begin_reload();
@@ -386,17 +379,12 @@ fn check(options: &ServeArguments) -> Result<(), CommandError> {
 /// Reads a configuration, and checks the files that it names.
 fn load_checked(source: &Source) -> Result<Config, CommandError> {
     let config = source.load(&environment()).map_err(bad_input)?;
-    check_node(&config)?;
-    Ok(config)
-}
-
-/// Checks the certificates and other files of a node, as a start would.
-fn check_node(config: &Config) -> Result<(), CommandError> {
-    let checked = quoit_node::credentials::check(config, SystemTime::now());
+    let checked = quoit_node::credentials::check(&config, SystemTime::now());
     // systemd starts the node again after exit code 3, but not after 2.
     checked
         .map_err(|error| if error.is_temporary() { not_done(error) } else { bad_input(error) })?;
-    check_files(config).map_err(bad_input)
+    check_files(&config).map_err(bad_input)?;
+    Ok(config)
 }
 
 fn bad_input(error: impl Into<Box<dyn Error>>) -> CommandError {
@@ -447,9 +435,19 @@ mod tests {
         assert!(parse("quoit up --vnodes 1000").is_err());
         assert!(parse("quoit up --datacenters 2 --nodes 6 --distance 40ms").is_ok());
         assert!(parse("quoit up --datacenters 2 --distance 40").is_err());
-        let invite = "quoit ca invite --address 10.0.0.4:7101 --zone dc1/r4 --dir a --out b";
-        assert!(parse(invite).is_ok());
-        assert!(parse(&format!("{invite} n4 --capacity 2 --contact 10.0.0.1:7101")).is_ok());
-        assert!(parse(&format!("{invite} --capacity 0")).is_err());
+    }
+
+    #[test]
+    fn removed_commands_say_what_to_do_instead() {
+        for (line, remedy) in [
+            ("quoit ca invite n4 --address 10.0.0.4:7101 --zone dc1/r4 --dir a", "--node-name"),
+            ("quoit ca invite --help", "--node-name"),
+            ("quoit ca members --one-host", "quoit init"),
+        ] {
+            let arguments = Arguments::try_parse_from(line.split(' ')).unwrap();
+            let Command::Ca(command) = arguments.command else { panic!("{line}") };
+            let error = ca::run(&command, &arguments.connection).unwrap_err();
+            assert!(error.is_bad_input() && error.to_string().contains(remedy), "{error}");
+        }
     }
 }

@@ -78,9 +78,6 @@ pub(crate) const RELOADED: [&str; 24] = [
 const FOR_JOINING: [&str; 4] =
     ["cluster.contacts", "node.datacenter", "node.rack", "node.capacity"];
 
-/// Settings by which nodes form a new cluster. To replace them by contacts needs no restart.
-const FOR_FOUNDING: [&str; 3] = ["cluster.members", "cluster.replication", "cluster.vnodes"];
-
 /// Why a reload was refused. Nothing has changed. Correct the files, and reload again.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
@@ -325,8 +322,9 @@ fn needing_restart(running: &Config, new: &Config) -> Vec<String> {
                 let name = format!("{section}.{key}");
                 let is_reloaded = RELOADED.iter().any(|it| *it == name || it == section);
                 let is_removed = new.get(section).and_then(|it| it.get(key)).is_none();
+                // Contacts may replace the list of members.
                 let is_for_start = FOR_JOINING.contains(&name.as_str())
-                    || (is_removed && FOR_FOUNDING.contains(&name.as_str()));
+                    || (is_removed && name == "cluster.members");
                 let is_due = !is_reloaded && !is_for_start;
                 if other.get(section).and_then(|it| it.get(key)) != Some(value) && is_due {
                     names.insert(name);

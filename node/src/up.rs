@@ -56,6 +56,8 @@ use resize::has_left;
 pub const UP_DIRECTORY: &str = "quoit-data";
 /// Default number of nodes.
 pub const NODES: u16 = 3;
+/// The default N of a cluster with at least as many nodes.
+const REPLICATION: u8 = 3;
 /// Maximum number of nodes on one host.
 pub const NODES_MAX: u16 = 64;
 /// Maximum number of datacenters on one host.

@@ -45,7 +45,8 @@ pub(crate) fn start_advice(nodes: &[NodeId], names: &Names, record: &ClusterReco
     start_advice_in(UP_DIRECTORY.get().map(PathBuf::as_path), nodes, record.layout.is_some())
 }
 
-/// `are_maybe_invited` says whether members have changed, so that `quoit ca invite` may have created the files of these nodes.
+/// `are_maybe_invited` says whether members have changed, so that `quoit ca invite` of an earlier release may have created
+/// the files of these nodes.
 fn start_advice_in(
     up_directory: Option<&Path>,
     nodes: &[NodeId],

@@ -244,7 +244,7 @@ pub fn names_cluster_in_variables() -> bool {
 ///
 /// # Errors
 /// The text is no address that others can reach.
-pub fn parse_address(text: &str) -> Result<Address, String> {
+fn parse_address(text: &str) -> Result<Address, String> {
     match text.trim().parse::<Address>() {
         Ok(address) if address.is_unspecified() => {
             Err("nobody can reach the address that says \"any\"".to_owned())

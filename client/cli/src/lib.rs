@@ -77,7 +77,7 @@ pub use quoit_admin::{
 pub use access::{AccessArguments, TokenArguments, change_access, restore_access};
 pub use arguments::{
     ConnectionOptions, KeyArguments, LevelArguments, Origin, Origins, ReadLevelArguments,
-    names_cluster_in_variables, parse_address,
+    names_cluster_in_variables,
 };
 pub use buckets::BucketsArguments;
 pub use change::AddArguments;

@@ -17,9 +17,6 @@
 pub(crate) mod check;
 pub(crate) mod file;
 mod https;
-mod invitation;
-mod issued;
-mod members;
 mod parsed;
 mod renewal;
 mod secret;
@@ -45,9 +42,6 @@ use time::OffsetDateTime;
 
 pub use check::cluster_of;
 pub use https::{HTTPS_AUTHORITY, create_https};
-pub use invitation::{Invitation, NODE_CONFIGURATION};
-pub use issued::{ISSUED, IssuedIds, note_issued, used_ids};
-pub use members::{MembersError, PreparedMembers, prepare_members};
 pub use parsed::{Parsed, ParsedList, date};
 pub use renewal::{REVOKED, Renewed, parse_serial, put_renewed};
 pub use secret::{CLUSTER_SECRET, ClusterSecret, hand_out_secret, token_hash};
@@ -65,6 +59,8 @@ pub const AUTHORITY_CERTIFICATE: &str = "authority.pem";
 pub const AUTHORITY_KEY: &str = "authority.key";
 /// File name of the shared secret in a directory that has it in place of an authority's key.
 pub const SHARED_SECRET: &str = "secret";
+/// File name of a node's configuration.
+pub const NODE_CONFIGURATION: &str = "quoit.toml";
 /// File name of a client's configuration.
 pub const CLIENT_CONFIGURATION: &str = "client.toml";
 /// Default validity of an authority, in days.
@@ -200,18 +196,13 @@ impl Issued {
     /// # Errors
     /// [`AuthorityError::Exists`] if one of the files exists.
     pub fn write(&self, directory: &Path, stem: &str) -> Result<(), AuthorityError> {
-        self.write_for(directory, stem, OWNER_ONLY)
-    }
-
-    /// As [`Issued::write`], with another file mode for the key.
-    fn write_for(&self, directory: &Path, stem: &str, key_mode: u32) -> Result<(), AuthorityError> {
         let certificate = directory.join(format!("{stem}.pem"));
         let key = directory.join(format!("{stem}.key"));
         if let Some(path) = [&certificate, &key].into_iter().find(|path| path.exists()) {
             return Err(AuthorityError::Exists(path.clone()));
         }
         // The certificate is written last: if it exists, so does its key.
-        write_new(&key, &self.key_pem, key_mode)?;
+        write_new(&key, &self.key_pem, OWNER_ONLY)?;
         write_new(&certificate, &self.certificate_pem, 0o644)
     }
 }

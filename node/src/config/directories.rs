@@ -62,10 +62,3 @@ fn mistake_in(paths: &[PathBuf], single: Option<&Path>) -> Option<String> {
         )
     })
 }
-
-/// Whether a node has run in this data directory.
-pub(super) fn has_data(directory: &Path) -> bool {
-    let mut entries = directory.read_dir().into_iter().flatten().flatten();
-    // An empty file system has this folder.
-    entries.any(|entry| entry.file_name() != "lost+found")
-}

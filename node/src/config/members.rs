@@ -1,5 +1,5 @@
-//! `[node]` and `[cluster]`: this node, and the cluster's initial members. The two sections are checked together: a
-//! node's address may be in either of them.
+//! `[node]` and `[cluster]`: this node, and where it finds the members. The two sections are checked together, because the
+//! address of a node with an id may be in the list of members that earlier releases have used.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,16 +9,14 @@ use quoit_certificates::authority::{SharedSecret, cluster_of};
 use quoit_certificates::credentials::CredentialSource;
 use quoit_ring::{
     Address, ClusterId, Member, Names, Naming, NodeId, NodeName, ShardCount, VnodeCount, Zone,
-    check_spelling, with_sources,
+    with_sources,
 };
 
-use super::directories::{has_data, read_directories};
+use super::directories::read_directories;
 use super::document::Section;
-use super::{
-    ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NO_ID, NodeSettings, REPLICATION,
-};
+use super::{ClusterSettings, DISTANCE_MS_MAX, HTTP_PORT_OFFSET, LISTEN, NO_ID, NodeSettings};
 
-/// Maximum number of initial members, and of contacts.
+/// Maximum number of listed members, and of contacts.
 const MEMBERS_MAX: usize = 4_096;
 
 /// The settings of `[node]`, before missing addresses are taken from the list of members.
@@ -78,12 +76,12 @@ fn address_or(section: &mut Section<'_>, key: &'static str, default: Address) ->
     if section.has(key) { address } else { Some(default) }
 }
 
-/// `id`, or else `name`; `None` after a report.
+/// `name`, or else `id`; `None` after a report.
 fn read_id_or_name(section: &mut Section<'_>) -> Option<(NodeId, Option<NodeName>)> {
-    let has_name = section.has("name");
-    let id = if has_name { section.text("id") } else { section.required("id", "\"n1\"") };
-    let name = section.text("name");
-    if !has_name {
+    let id = section.text("id");
+    let name =
+        if section.has("id") { section.text("name") } else { section.required("name", "\"q-0\"") };
+    if !section.has("name") {
         return Some((section.parse("id", id)?, None));
     }
     if section.has("id") {
@@ -105,39 +103,33 @@ pub(super) fn read_cluster(
     tls: Option<&CredentialSource>,
 ) -> Option<ClusterSettings> {
     let id = read_cluster_id(section, tls);
-    let vnodes = section.number("vnodes", 1..=VnodeCount::MAX, VnodeCount::DEFAULT.get());
-    let vnodes = VnodeCount::new(vnodes).map_err(|error| section.wrong("vnodes", error)).ok();
-    let shards = read_shards(section);
+    // Earlier releases have created a cluster with these settings. They are still accepted beside its list of members.
+    section.number("vnodes", 1..=VnodeCount::MAX, 1);
+    section.number("replication", 1..=255, 1);
+    section.number("shards", 1..=u32::from(ShardCount::MAX), 1);
     if section.has("contacts") {
         let contacts = read_contacts(section);
         let node = node?;
         let own = own_member(section, node)?;
         let mut names = Names::default();
         names.set(own.id, node.settings.naming());
-        return Some(ClusterSettings {
-            id: id?,
-            vnodes: vnodes?,
-            shards,
-            replication: 1,
-            members: vec![own],
-            names,
-            contacts,
-        });
+        return Some(ClusterSettings { id: id?, members: vec![own], names, contacts });
     }
     section.mark_known("contacts");
-    if node.as_ref().is_some_and(|draft| draft.settings.name.is_some()) {
+    let has_name = node.as_ref().is_some_and(|draft| draft.settings.name.is_some());
+    if has_name || !section.file_has("members") {
         section.mark_known("members");
-        section.number("replication", 1..=255, 1);
+        let why = if has_name { ", and a node with a name has it in place of members" } else { "" };
         section.wrong(
             "contacts",
-            "is missing, and a node with a name has it in place of members: write for example contacts = [\"quoit:7101\"]",
+            format!("is missing{why}: write for example contacts = [\"quoit:7101\"]"),
         );
         return None;
     }
     // A member with a mistake is reported already. It must not be reported as missing too.
     let (members, names, listed) = read_listed_members(section);
     if let Some(draft) = node {
-        if draft.has_place && section.file_has("members") {
+        if draft.has_place {
             section.wrong(
                 "members",
                 "has the datacenter, rack and capacity of each initial member: write them there, and not in [node]",
@@ -157,37 +149,18 @@ pub(super) fn read_cluster(
         if own.is_some() || members.len() == listed {
             check_own(section, &members, &names, &draft.settings);
         }
-        check_datacenters(section, &members, &draft.settings);
     }
-    let count = u8::try_from(listed).unwrap_or(u8::MAX).max(1);
-    let replication = section.number("replication", 1..=255, REPLICATION.min(count));
-    if replication > count && !members.is_empty() {
-        section.wrong(
-            "replication",
-            format!("{replication} replicas need as many members, and the list has {count}"),
-        );
-    }
-    Some(ClusterSettings {
-        id: id?,
-        vnodes: vnodes?,
-        shards,
-        replication,
-        members,
-        names,
-        contacts: Vec::new(),
-    })
+    Some(ClusterSettings { id: id?, members, names, contacts: Vec::new() })
 }
 
-/// `contacts`, which takes the place of all settings of a new cluster. Wrong addresses are left out after a report.
+/// `contacts`, which takes the place of the list of members. Wrong addresses are left out after a report.
 fn read_contacts(section: &mut Section<'_>) -> Vec<Address> {
-    // The result is not used: the call makes the setting known, and reports a value of the wrong type.
-    section.number("replication", 1..=255, 1);
     section.mark_known("members");
     for key in ["members", "vnodes", "shards", "replication"] {
         if section.has(key) {
             section.wrong(
                 key,
-                "is only for the initial members of a new cluster: remove it, or remove contacts; `quoit init` has options for nodes with names",
+                "has no effect beside contacts: remove it; `quoit init` has the options of a new cluster",
             );
         }
     }
@@ -261,13 +234,7 @@ fn read_cluster_id(section: &mut Section<'_>, tls: Option<&CredentialSource>) ->
     found.ok()
 }
 
-/// The initial members, ascending by id. Members with mistakes are left out after a report.
-pub(super) fn read_members(section: &mut Section<'_>) -> Vec<(NodeId, Address)> {
-    let (members, names, _) = read_listed_members(section);
-    members.iter().map(|member| (member.id, names.address_of(member))).collect()
-}
-
-/// As [`read_members`]. Also returns the length of the list, with the members that are left out.
+/// The listed members, ascending by id, and the length of the list. Members with mistakes are left out after a report.
 fn read_listed_members(section: &mut Section<'_>) -> (Vec<Member>, Names, usize) {
     let listed = section.list("members", "cluster.members", read_member);
     let count = listed.len();
@@ -323,11 +290,6 @@ fn read_zone(section: &mut Section<'_>) -> Option<Zone> {
 
 /// Reports mistakes that concern several members, such as duplicate ids.
 fn check_members(section: &mut Section<'_>, members: &[Member], names: &Names) {
-    if !section.file_has("members") {
-        section
-            .wrong("members", "is missing: write [[cluster.members]] once for each initial member");
-        return;
-    }
     if members.len() > MEMBERS_MAX {
         section.wrong("members", format!("{} are too many: at most {MEMBERS_MAX}", members.len()));
         return;
@@ -343,29 +305,12 @@ fn check_members(section: &mut Section<'_>, members: &[Member], names: &Names) {
     }
 }
 
-/// Reports datacenters whose names differ only in their spelling.
-fn check_datacenters(section: &mut Section<'_>, members: &[Member], node: &NodeSettings) {
-    let names: BTreeSet<&str> = members.iter().map(|it| it.zone.datacenter.as_str()).collect();
-    for name in &names {
-        if let Err(misspelling) =
-            check_spelling(name, names.iter().copied().take_while(|it| it < name))
-            // A cluster that was founded with two spellings has both datacenters, and its nodes must still start.
-            && !node.directories().iter().any(|it| has_data(it))
-        {
-            section.wrong("members", misspelling);
-        }
-    }
-}
-
 /// Reports if this node is not among the members, or has another address there.
 fn check_own(section: &mut Section<'_>, members: &[Member], names: &Names, node: &NodeSettings) {
-    if !section.file_has("members") {
-        return;
-    }
     match members.iter().find(|member| member.id == node.id).map(|it| names.address_of(it)) {
         None => section.wrong(
             "members",
-            format!("this node, {}, is not among them: add it, on all members alike", node.id),
+            format!("this node, {}, is not among them: a new node needs [node] name and [cluster] contacts", node.id),
         ),
         Some(address) if address != node.advertise => section.wrong(
             "members",
@@ -386,40 +331,4 @@ fn zone_name(section: &mut Section<'_>, key: &'static str, name: String) -> Opti
         return None;
     }
     Some(name)
-}
-
-/// Reads `[cluster] shards`; `None` if it is left out or wrong.
-fn read_shards(section: &mut Section<'_>) -> Option<ShardCount> {
-    let count = section.number("shards", 1..=u32::from(ShardCount::MAX), 0);
-    let count = Some(count).filter(|count| *count > 0)?;
-    ShardCount::new(count).map_err(|error| section.wrong("shards", error)).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use crate::config::Config;
-
-    #[test]
-    fn two_spellings_of_a_datacenter_are_refused_unless_the_node_has_run_with_them() {
-        let mut text = format!(
-            "[node]\nid = \"n1\"\ndata_directory = \"data\"\n[tls]\nauthority = \"a\"\ncertificate = \"c\"\n\
-             key = \"k\"\n[cluster]\nid = \"{}\"\n",
-            quoit_ring::ClusterId(7)
-        );
-        for (id, zone) in [(1, "east/r1"), (2, "East/r2"), (3, "west/r3")] {
-            text += &format!(
-                "[[cluster.members]]\nid = \"n{id}\"\naddress = \"127.0.0.1:710{id}\"\nzone = \"{zone}\"\n"
-            );
-        }
-        let directory = tempfile::tempdir().unwrap();
-        let parse = || Config::parse(&text, directory.path(), &BTreeMap::new());
-        std::fs::create_dir(directory.path().join("data")).unwrap();
-        let problems = parse().expect_err("the node is new");
-        assert_eq!(problems.len(), 1);
-        assert!(problems[0].to_string().contains("\"east\" and \"East\""), "{}", problems[0]);
-        std::fs::write(directory.path().join("data/record"), "").unwrap();
-        assert!(parse().is_ok());
-    }
 }

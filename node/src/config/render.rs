@@ -198,17 +198,10 @@ fn write_access(config: &Config, text: &mut String) -> fmt::Result {
 
 fn write_cluster(config: &Config, text: &mut String) -> fmt::Result {
     let cluster = &config.cluster;
+    writeln!(text, "[cluster]\nid = \"{}\"", cluster.id)?;
     if !cluster.contacts.is_empty() {
-        writeln!(text, "[cluster]\nid = \"{}\"", cluster.id)?;
         return writeln!(text, "contacts = {}", address_list(&cluster.contacts));
     }
-    writeln!(text, "# The same on all initial members.\n[cluster]")?;
-    writeln!(text, "id = \"{}\"", cluster.id)?;
-    writeln!(text, "vnodes = {}", cluster.vnodes.get())?;
-    if let Some(shards) = cluster.shards {
-        writeln!(text, "shards = {shards}")?;
-    }
-    writeln!(text, "replication = {}", cluster.replication)?;
     for member in &cluster.members {
         writeln!(text, "\n[[cluster.members]]")?;
         writeln!(text, "id = \"{}\"", member.id)?;

@@ -1,6 +1,5 @@
 mod caches;
 mod contacts;
-mod invitation;
 mod names;
 mod polling;
 mod reference;
@@ -79,8 +78,6 @@ fn missing_settings_have_their_defaults() {
     assert_eq!(config.tls.files().unwrap().certificate, Path::new("/etc/quoit/node.pem"));
     assert_eq!(config.http.listen, "127.0.0.1:7202".parse().unwrap());
     assert!(!config.http.data && config.http.tls.is_none());
-    assert_eq!(config.cluster.vnodes, VnodeCount::DEFAULT);
-    assert_eq!(config.cluster.replication, 3);
     assert_eq!(config.storage.durability, Durability::Group);
     assert_eq!(config.storage.memtable_bytes, 128 << 20);
     assert_eq!(config.repair.datacenter_interval_ms, 600_000);
@@ -92,11 +89,11 @@ fn missing_settings_have_their_defaults() {
     );
     assert_eq!(config.log.level, "info");
     assert_eq!(config.telemetry.otlp_endpoint, None);
-    let genesis = config.genesis();
-    let ids: Vec<_> = genesis.members.iter().map(|member| member.id.0).collect();
+    let cluster = config.cluster;
+    let ids: Vec<_> = cluster.members.iter().map(|member| member.id.0).collect();
     assert_eq!(ids, [1, 2, 3]);
-    assert_eq!(genesis.members[0].zone, Zone { datacenter: "local".into(), rack: "r1".into() });
-    assert_eq!(genesis.cluster.to_string(), CLUSTER);
+    assert_eq!(cluster.members[0].zone, Zone { datacenter: "local".into(), rack: "r1".into() });
+    assert_eq!(cluster.id.to_string(), CLUSTER);
 }
 
 #[test]
@@ -262,12 +259,6 @@ fn errors_for_wrong_values_name_the_type_and_range() {
         parse(&section).unwrap_err()[0].to_string(),
         "line 1: http is a section: write [http] on a line of its own"
     );
-    wrong(
-        "id = \"00",
-        "vnodes = 1000\nid = \"00",
-        "line 12: cluster.vnodes: 1000 virtual nodes: \
-         choose a power of two from 1 to 65536",
-    );
 }
 
 #[test]
@@ -309,15 +300,9 @@ fn the_default_cluster_id_is_in_the_authoritys_certificate() {
 }
 
 #[test]
-fn members_can_be_read_from_a_file_without_other_sections() {
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("quoit.toml");
-    std::fs::write(&path, "[[cluster.members]]\nid = \"n1\"\naddress = \"127.0.0.1:1\"").unwrap();
-    let members = Config::load_members(&path).unwrap();
-    assert_eq!(members.iter().map(|member| member.0).collect::<Vec<_>>(), [NodeId(1)]);
-    std::fs::write(&path, "[[cluster.members]]\nid = \"n1\"\nadress = \"127.0.0.1:1\"").unwrap();
-    let error = Config::load_members(&path).unwrap_err().to_string();
-    assert!(error.contains("did you mean address?"), "{error}");
+fn the_settings_with_which_an_earlier_release_has_created_a_cluster_have_no_effect() {
+    let former = "[cluster]\nvnodes = 256\nreplication = 3\nshards = 2\n";
+    assert_eq!(parse(&minimal().replace("[cluster]\n", former)), parse(&minimal()));
 }
 
 #[test]
@@ -418,19 +403,13 @@ fn the_members_are_checked_together() {
     wrong(
         "id = \"n2\"",
         "id = \"n9\"",
-        "line 14: cluster.members: this node, n9, is not among them: add it, on all members alike",
+        "line 14: cluster.members: this node, n9, is not among them: a new node needs [node] name and [cluster] contacts",
     );
     wrong(
         "listen = \"127.0.0.1:7102\"",
         "listen = \"127.0.0.1:7109\"",
         "line 14: cluster.members: n2 has the address 127.0.0.1:7102 there, but node.advertise (or \
          node.listen) says 127.0.0.1:7109",
-    );
-    wrong(
-        "id = \"00",
-        "replication = 4\nid = \"00",
-        "line 12: cluster.replication: 4 replicas need \
-         as many members, and the list has 3",
     );
 }
 

@@ -155,14 +155,7 @@ level = "warn"
 
 [cluster]
 id = "{cluster}"
-vnodes = 16
-replication = 1
-# Reads of indexes look for earlier writes in one store.
-shards = 1
-
-[[cluster.members]]
-id = "n1"
-address = "{address}"
+contacts = ["{address}"]
 "#
     )
 }
@@ -170,7 +163,6 @@ address = "{address}"
 #[cfg(test)]
 mod tests {
     use quoit_protocol::rights::Role;
-    use quoit_ring::ShardCount;
 
     use super::*;
 
@@ -180,6 +172,5 @@ mod tests {
         let mut config = folder.config().unwrap();
         config.http.listen = (Ipv4Addr::UNSPECIFIED, 8000).into();
         assert_eq!(config.access.rules(config.is_local()).default_role(), Role::Admin);
-        assert_eq!(config.cluster.shards, Some(ShardCount::ONE));
     }
 }

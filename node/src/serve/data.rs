@@ -20,7 +20,7 @@ use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
 use quoit_storage_files::tables::{Budget, OpenReport, Tables, TablesOptions, remove_leftovers};
 
 use super::ServeError;
-use super::parts::random;
+use super::parts::{random, vnodes};
 use crate::config::Config;
 use crate::descriptors::Descriptors;
 use crate::disks::{DISKS_FILE, DataDirectories, DisksError, failed_in, lock};
@@ -268,7 +268,7 @@ fn open_shard(
         record.record = known;
     }
     let record_file = SmallFile::new(disk.clone(), RECORD_FILE);
-    let vnodes = record.record.as_ref().map_or(config.cluster.vnodes, |record| record.vnodes);
+    let vnodes = vnodes(record.record.as_ref());
     let mut options = store_options(config, vnodes, shard.count());
     if matches!(location, Location::Placeholder(_)) {
         options.segment_bytes = options.segment_bytes.min(SHARE_BYTES_MIN);

@@ -1,13 +1,11 @@
 //! Joins an existing cluster, before the core starts.
 //!
-//! A node whose configuration has `contacts`, and whose data directory has no cluster record, asks the members until
-//! their record has it as a member. It is a client of the cluster meanwhile, with its own certificate. It stages its
-//! own join, and an operator applies the plan (`quoit plan`, `quoit apply`). A member that has lost its disk asks too,
-//! but starts at once, because the record still has it as a member.
+//! A node whose data directory has no cluster record asks the members until their record has it as a member. It is a
+//! client of the cluster meanwhile, with its own certificate. A node with a name stages its join, and an operator applies
+//! the plan: see the module `claim`. A node with an id is a member of an earlier release that has lost its disk. It starts
+//! at once, because the record still has it as a member. No new node joins with an id.
 //!
-//! A node with a name has no id to stage its join with. The module `claim` has its steps.
-//!
-//! Invariant: a node with `contacts` never runs a core without a cluster record, so it never proposes a first one.
+//! Invariant: a node never runs a core without a cluster record, so it never proposes a first one. `quoit dev` is the exception.
 
 mod claim;
 
@@ -18,9 +16,9 @@ use futures_util::future::join_all;
 use quoit_certificates::material::TlsMaterial;
 use quoit_client::{Client, ClientBuilder, MembersError, with_sources};
 use quoit_gateway::client_builder;
-use quoit_protocol::members::{Members, MembersChange};
-use quoit_ring::layout::{Change, Rejected, Staged, apply};
-use quoit_ring::{Address, ClusterId, ClusterRecord, HybridTime, Member, NodeId, WallTime};
+use quoit_protocol::members::Members;
+use quoit_ring::layout::Rejected;
+use quoit_ring::{Address, ClusterId, ClusterRecord, HybridTime, NodeId, WallTime};
 use quoit_server::clock::Clock;
 use quoit_server::file_rules::{FileRules, Fingerprints};
 use tokio::time::{sleep, timeout};
@@ -35,7 +33,10 @@ const ASK_INTERVAL: Duration = Duration::from_secs(1);
 const RULES_PATIENCE: Duration = Duration::from_secs(2);
 /// The beginning of the status of a node that has a problem with its join.
 const CANNOT_JOIN: &str = "cannot join yet";
-/// The status of a node whose join is staged.
+/// What a node with an id says if it finds no cluster that has it as a member.
+const IDS_CREATE_NOTHING: &str = "a node with [node] id only returns to its cluster; a new node needs [node] name and \
+                                  [cluster] contacts, and a new cluster `quoit init`";
+/// The status of a node with an id whose join an earlier release has staged.
 pub const WAITS_TO_JOIN: &str = "waits to join: run quoit plan, then quoit apply";
 
 /// Why a node cannot join the cluster with its present configuration. Correct the configuration, and start the node
@@ -59,14 +60,14 @@ pub enum JoinClusterError {
     },
     /// There is nobody to ask.
     #[error(
-        "{0} has no data, and cluster.contacts has no address but its own: write addresses of members there"
+        "{0} has no data, and knows no address but its own: write addresses of members into cluster.contacts; {IDS_CREATE_NOTHING}"
     )]
     NoContact(NodeId),
 }
 
 /// A node that has no cluster record yet.
 pub(super) struct Candidate<'a> {
-    own: Member,
+    own: NodeId,
     cluster: ClusterId,
     /// The addresses of others.
     contacts: Vec<Address>,
@@ -78,19 +79,7 @@ pub(super) struct Candidate<'a> {
     notices: &'a Notices,
 }
 
-/// What a candidate does about a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
-    /// The node is a member, and starts.
-    Start,
-    /// The node stages its join.
-    Stage,
-    /// The join is staged, and somebody has to apply the plan.
-    Wait,
-}
-
 impl<'a> Candidate<'a> {
-    /// `config` must have `contacts`.
     pub(super) fn new(
         config: &Config,
         tls: &TlsMaterial,
@@ -100,12 +89,12 @@ impl<'a> Candidate<'a> {
     ) -> Self {
         let node = &config.node;
         // The list of contacts may be the same on all hosts. This node does not answer yet.
-        let is_other = |at: &&Address| **at != node.advertise && **at != node.listen;
-        let contacts: Vec<_> = config.cluster.contacts.iter().filter(is_other).cloned().collect();
+        let is_other = |at: &Address| *at != node.advertise && *at != node.listen;
+        let contacts: Vec<_> = config.known_addresses().filter(is_other).collect();
         let builder = client_builder(config.cluster.id, tls)
             .name(format!("{} before it joins", node.label()));
         Self {
-            own: config.cluster.members[0].clone(),
+            own: node.id,
             cluster: config.cluster.id,
             builder: builder.contacts(contacts.clone()),
             contacts,
@@ -116,7 +105,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Waits until the node is a member, and returns the cluster record. It may be dropped at any time.
+    /// Waits until a record has the node with its id as a member, and returns the cluster record. It may be dropped at any time.
     ///
     /// Calls `on_record` with each record that the node sees while it waits.
     pub(super) async fn join(
@@ -124,19 +113,21 @@ impl<'a> Candidate<'a> {
         on_record: impl Fn(&ClusterRecord),
     ) -> Result<ClusterRecord, JoinClusterError> {
         if self.contacts.is_empty() {
-            return Err(JoinClusterError::NoContact(self.own.id));
+            return Err(JoinClusterError::NoContact(self.own));
         }
-        let mut is_first = true;
         let attempt = async |client: &Client| {
-            let (step, record) = self.ask(client, is_first).await?;
-            if step == Step::Start {
-                return Ok(Some(record));
+            let record = self.checked(client.members(None).await)?;
+            if !is_member(&record, self.own)? {
+                on_record(&record);
+                return Ok(None);
             }
-            on_record(&record);
-            is_first = false;
-            Ok(None)
+            if !has_replicas(&record, self.own) {
+                self.check_rules(client, &record).await?;
+            }
+            Ok(Some(record))
         };
-        self.repeat(self.connect(CANNOT_JOIN).await, WAITS_TO_JOIN, attempt).await
+        let waiting = format!("has no data, and finds no member ({IDS_CREATE_NOTHING})");
+        self.repeat(self.connect(&waiting).await, WAITS_TO_JOIN, attempt).await
     }
 
     /// Repeats an attempt to join until it has a result. `staged` is the status while the attempts give `None`.
@@ -153,12 +144,7 @@ impl<'a> Candidate<'a> {
                     return Ok(joined);
                 }
                 Ok(None) => self.notices.report(staged.to_owned()),
-                Err(Problem::Rejected(rejected @ Rejected::FormerMember(_))) => {
-                    return Err(JoinClusterError::FormerMember(rejected));
-                }
                 Err(Problem::Final(error)) => return Err(error),
-                // Other rejections may be due to changes that others have staged.
-                Err(Problem::Rejected(rejected)) => self.report_problem(&rejected.to_string()),
                 Err(Problem::NoAnswer(reason)) => self.report_problem(&reason),
             }
             sleep(ASK_INTERVAL).await;
@@ -171,7 +157,7 @@ impl<'a> Candidate<'a> {
         loop {
             match self.builder.clone().connect().await {
                 Ok(client) => {
-                    let is_member = client.record().member(self.own.id).is_some();
+                    let is_member = client.record().member(self.own).is_some();
                     let (own, members) = (self.clock.wall(), client.time_of_record());
                     match clock_problem(own, members, self.clock_offset_ms_max) {
                         Some(problem) if !is_member => {
@@ -187,25 +173,6 @@ impl<'a> Candidate<'a> {
             }
             sleep(ASK_INTERVAL).await;
         }
-    }
-
-    /// Asks a member for the record, and stages the join if necessary.
-    async fn ask(&self, client: &Client, is_first: bool) -> Result<(Step, ClusterRecord), Problem> {
-        let record = self.checked(client.members(None).await)?;
-        let step = next_step(&record, &self.own, is_first).map_err(Problem::Rejected)?;
-        // The files of the members may change between the staging and the plan. A member that has lost its disk is not
-        // held up, because its replicas are needed. Without tables, a plan gives a new member its vnodes at once.
-        let has_replicas = record.owned_vnodes(self.own.id) > 0 && !record.tables.is_empty();
-        let is_new_member = step == Step::Start && !has_replicas;
-        if step == Step::Stage || step == Step::Wait && is_first || is_new_member {
-            self.check_rules(client, &record).await?;
-        }
-        if step == Step::Stage {
-            let change = MembersChange::Stage(vec![Staged::Join(self.own.clone())]);
-            let staged = client.change_members(None, change).await;
-            staged.map_err(|error| Problem::NoAnswer(with_sources(&error)))?;
-        }
-        Ok((step, record))
     }
 
     /// The record in a member's answer, if it can be used.
@@ -228,7 +195,7 @@ impl<'a> Candidate<'a> {
             .members
             .iter()
             .map(|member| member.id)
-            .filter(|node| *node != self.own.id)
+            .filter(|node| *node != self.own)
             .filter(|node| record.owned_vnodes(*node) > 0 && !record.is_dead(*node));
         let answers =
             join_all(owners.map(|node| timeout(RULES_PATIENCE, client.status(node)))).await;
@@ -254,9 +221,8 @@ impl<'a> Candidate<'a> {
 }
 
 /// Why a question was not answered with a usable record.
+#[derive(Debug)]
 enum Problem {
-    /// The join is not possible for the record.
-    Rejected(Rejected),
     /// The node cannot join with its present configuration.
     Final(JoinClusterError),
     /// No member has answered or staged the join, for this reason.
@@ -277,31 +243,30 @@ fn clock_problem(own: WallTime, members: HybridTime, ahead_ms_max: u64) -> Optio
     })
 }
 
-/// What a node does about a record. An operator may change the capacity and the zone of a staged join (`quoit join`),
-/// so only the first look after a start compares them with the configuration.
-fn next_step(record: &ClusterRecord, own: &Member, is_first: bool) -> Result<Step, Rejected> {
-    if record.member(own.id).is_some() {
-        return Ok(Step::Start);
+/// Whether the cluster needs a member's replicas. Such a member is not held up by its rules after it has lost its disk. Without
+/// tables, a plan gives a new member its virtual nodes at once.
+fn has_replicas(record: &ClusterRecord, node: NodeId) -> bool {
+    record.owned_vnodes(node) > 0 && !record.tables.is_empty()
+}
+
+/// Whether a node with an id is a member; `false` while its join is staged.
+fn is_member(record: &ClusterRecord, node: NodeId) -> Result<bool, Problem> {
+    if record.member(node).is_some() || record.staged_join(node).is_some() {
+        return Ok(record.member(node).is_some());
     }
-    let mut staged = record.layout.iter().flat_map(|layout| &layout.staged);
-    let is_staged = staged.any(|change| match change {
-        Staged::Join(member) if is_first => member == own,
-        Staged::Join(member) => (member.id, member.address) == (own.id, own.address),
-        _ => false,
-    });
-    if is_staged {
-        return Ok(Step::Wait);
+    if record.layout.as_ref().is_some_and(|layout| layout.former.contains(&node)) {
+        return Err(Problem::Final(JoinClusterError::FormerMember(Rejected::FormerMember(node))));
     }
-    // The cluster would refuse the same joins, but its answer does not say which refusals are final.
-    apply(record, &Change::Stage(vec![Staged::Join(own.clone())])).map(|_| Step::Stage)
+    // This is not final, because the record of a contact may be outdated.
+    Err(Problem::NoAnswer(format!("{node} is no member: {IDS_CREATE_NOTHING}")))
 }
 
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
 
-    use quoit_ring::layout::{Layout, plan};
-    use quoit_ring::{RingKey, VnodeCount, Zone, assignment};
+    use quoit_ring::layout::{Change, Layout, Staged, apply};
+    use quoit_ring::{Member, RingKey, VnodeCount, Zone, assignment};
 
     use super::*;
 
@@ -321,22 +286,6 @@ mod tests {
         assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 3, members).unwrap()
     }
 
-    fn staged(record: &ClusterRecord, joining: Member) -> ClusterRecord {
-        apply(record, &Change::Stage(vec![Staged::Join(joining)])).unwrap()
-    }
-
-    #[test]
-    fn a_node_stages_its_join_waits_and_starts_as_a_member() {
-        let own = member(4);
-        let before = record();
-        assert_eq!(next_step(&before, &own, true), Ok(Step::Stage));
-        let waiting = staged(&before, own.clone());
-        assert_eq!(next_step(&waiting, &own, true), Ok(Step::Wait));
-        let planned = plan(&waiting, &waiting.layout.as_ref().unwrap().staged).unwrap();
-        let joined = apply(&waiting, &Change::Apply(planned)).unwrap();
-        assert_eq!(next_step(&joined, &own, true), Ok(Step::Start));
-    }
-
     #[test]
     fn a_node_whose_clock_is_too_far_ahead_does_not_join() {
         let members = HybridTime::at(WallTime(1_000_000));
@@ -349,31 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_lost_its_disk_starts_at_once() {
-        assert_eq!(next_step(&record(), &member(2), true), Ok(Step::Start));
-    }
-
-    #[test]
-    fn a_node_stages_its_join_again_after_it_was_cancelled() {
-        let cancelled = apply(&staged(&record(), member(4)), &Change::Cancel).unwrap();
-        assert_eq!(next_step(&cancelled, &member(4), false), Ok(Step::Stage));
-    }
-
-    #[test]
-    fn a_changed_configuration_counts_at_the_start_and_an_operators_change_later() {
-        let own = member(4);
-        let larger = staged(&record(), Member { capacity: 2, ..own.clone() });
-        assert_eq!(next_step(&larger, &own, true), Ok(Step::Stage));
-        assert_eq!(next_step(&larger, &own, false), Ok(Step::Wait));
-        let address = SocketAddr::from(([127, 0, 0, 1], 7_009));
-        assert_eq!(next_step(&larger, &Member { address, ..own }, false), Ok(Step::Stage));
-    }
-
-    #[test]
-    fn an_id_of_a_former_member_is_refused_for_good() {
-        let mut record = record();
-        let former = vec![NodeId(4)];
-        record.layout = Some(Layout { former, roster: record.epoch, ..Layout::default() });
-        assert_eq!(next_step(&record, &member(4), true), Err(Rejected::FormerMember(NodeId(4))));
+    fn only_a_member_starts_with_an_id_and_an_empty_disk() {
+        let mut record = apply(&record(), &Change::Stage(vec![Staged::Join(member(4))])).unwrap();
+        assert!(is_member(&record, NodeId(2)).unwrap());
+        assert!(!is_member(&record, NodeId(4)).unwrap());
+        let new = is_member(&record, NodeId(5));
+        assert!(matches!(new, Err(Problem::NoAnswer(text)) if text.contains("[node] name")));
+        record.layout = Some(Layout { former: vec![NodeId(5)], ..Layout::default() });
+        assert!(matches!(is_member(&record, NodeId(5)), Err(Problem::Final(_))));
     }
 }

@@ -10,7 +10,7 @@ use quoit_core::CoreConfig;
 use quoit_core::handshake::Genesis;
 use quoit_gossip::{Gossip, GossipConfig, Link};
 use quoit_quic::Distance;
-use quoit_ring::{ClusterRecord, ShardCount, ShardId};
+use quoit_ring::{ClusterRecord, ShardCount, ShardId, VnodeCount};
 use quoit_server::storage_worker::cores;
 use quoit_server::transport::{self, InboundQueue, Transport, TransportConfig, TransportError};
 use tokio::sync::mpsc;
@@ -78,11 +78,15 @@ pub(super) fn bind_transport(
 
 /// The number of shards that a new cluster gets.
 pub(super) fn first_shards(config: &Config) -> ShardCount {
+    // In `quoit dev`, reads of indexes look for earlier writes in one store.
+    if config.dev.is_some() {
+        return ShardCount::ONE;
+    }
     let cores = if config.is_local() { 1 } else { cores() };
     let fitting = fitting_shards(cores, config.limits.memory.limit);
     // Each disk needs a shard.
     let for_disks = ShardCount::at_most(config.node.directories().len().next_power_of_two());
-    config.cluster.shards.unwrap_or(fitting.max(for_disks))
+    fitting.max(for_disks)
 }
 
 fn fitting_shards(cores: usize, memory_bytes: Option<u64>) -> ShardCount {
@@ -123,17 +127,21 @@ pub(super) fn core_config(
     }
 }
 
-/// The settings of a new cluster. The configuration of a node that has joined has none, so they are taken from the
-/// record.
+/// What the core knows about the beginning of its cluster. Only `quoit dev` starts without a record, and makes one from this.
 fn genesis(config: &Config, record: Option<&ClusterRecord>) -> Genesis {
-    match record {
-        Some(record) if !config.cluster.contacts.is_empty() => {
-            let replication = record.owners.first().map_or(1, Vec::len);
-            let replication = u8::try_from(replication).unwrap_or(u8::MAX);
-            Genesis { vnodes: record.vnodes, replication, ..config.genesis() }
-        }
-        _ => config.genesis(),
+    let replication = record.and_then(|record| record.owners.first()).map_or(1, Vec::len);
+    Genesis {
+        cluster: config.cluster.id,
+        vnodes: vnodes(record),
+        replication: u8::try_from(replication).unwrap_or(u8::MAX),
+        members: config.cluster.members.clone(),
     }
+}
+
+/// The number of virtual nodes of a node that starts with this record.
+pub(super) fn vnodes(record: Option<&ClusterRecord>) -> VnodeCount {
+    let of_dev = || VnodeCount::new(crate::dev::VNODES).expect("it is a power of two");
+    record.map_or_else(of_dev, |record| record.vnodes)
 }
 
 /// A random number that nobody can guess.

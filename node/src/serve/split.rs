@@ -58,7 +58,8 @@ impl SplitCheck {
         let config = self
             .next_config()
             .map_err(|reason| format!("the node would not start again: {reason}"))?;
-        let options = store_options(&config, config.cluster.vnodes, count);
+        // The size of a segment does not depend on the number of virtual nodes.
+        let options = store_options(&config, VnodeCount::DEFAULT, count);
         // The spare segments get the space of the former logs, and the reserve has that of the flushes.
         let shard_bytes = options.segment_bytes;
         let reserve_of = |shard: &ShardId| {

@@ -112,7 +112,7 @@ impl<'a> Start<'a> {
         Ok((start, http.start(endpoints)?))
     }
 
-    /// Joins the cluster if the node is new, and opens the stores.
+    /// Gets the cluster record if the node has none, and opens the stores.
     pub(super) async fn open_data(
         &self,
         mut directories: DataDirectories,
@@ -125,7 +125,7 @@ impl<'a> Start<'a> {
                 gateway.reconnect();
             }
         };
-        let may_join = !config.cluster.contacts.is_empty() && joined.is_none();
+        let may_join = config.dev.is_none() && joined.is_none();
         if may_join && !has_record(config, &host.clock, &mut directories)? {
             let notices = Notices::new(&host.health, service);
             let files = self.file_rules.borrow().clone();

@@ -32,8 +32,8 @@ use quoit_ring::{ClusterId, ClusterRecord, NodeId, VnodeCount};
 use super::error::failed;
 use super::manifest::{MANIFEST, Manifest};
 use super::resize::{name_of, record_of, resize};
-use super::{BASE_PORT, NODES, UpError, UpOptions, distance, ports};
-use crate::config::{Config, ConfigError, REPLICATION, environment};
+use super::{BASE_PORT, NODES, REPLICATION, UpError, UpOptions, distance, ports};
+use crate::config::{Config, ConfigError, environment};
 
 const LOCK: &str = "up.lock";
 /// How often a lock that another process holds is tried again, and the pause between two tries.

@@ -57,13 +57,15 @@ fn an_export_is_restored_exactly_even_into_a_table_with_a_default_time_to_live()
 #[test]
 #[ignore = "slow: .ci/deep stories"]
 fn a_copy_of_a_cluster_does_not_start_beside_the_original_and_stays_apart_from_a_later_one() {
-    let original = cluster();
+    let original = cluster().with_authority();
     let copy = cluster();
     let up = original.start();
     up.run(&["tables", "create", "t"]);
     let keys: Vec<String> = (0..12).map(|number| format!("k{number}")).collect();
     keys.iter().for_each(|key| drop(up.run(&["put", "t", key, "original", "--w", "all"])));
     up.stop();
+    // Only a list of members says where all nodes of the copy are.
+    crate::members::use_ids(&original);
     succeeds(Command::new("cp").arg("-a").args([&original.directory, &copy.directory]));
     for file in ["n1/quoit.toml", "n2/quoit.toml", "n3/quoit.toml", "client/client.toml"] {
         let moved = |text: String, offset: u16| {

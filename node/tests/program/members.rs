@@ -3,9 +3,31 @@
 
 use std::fs;
 
-use quoit_sandbox::{fails, http_get, succeeds, until, wanted};
+use quoit_sandbox::{Launcher, fails, http_get, succeeds, until, wanted};
 
 use crate::cluster;
+
+/// Gives three stopped nodes with an authority the files of an earlier release: ids, and a list of members.
+pub(crate) fn use_ids(launcher: &Launcher) {
+    let entry = |number: u16| {
+        let port = launcher.base_port() + number - 1;
+        format!("[[cluster.members]]\nid = 'n{number}'\naddress = \"127.0.0.1:{port}\"\n")
+    };
+    let list = [1, 2, 3].map(entry).concat();
+    for node in ["n1", "n2", "n3"] {
+        let folder = launcher.directory.join(node);
+        for file in ["node.pem", "node.key"] {
+            fs::remove_file(folder.join(file)).expect("up made it");
+        }
+        let mut issue = launcher.command(&["ca", "issue", "--node", node, "--dir"]);
+        succeeds(issue.arg(&launcher.directory).arg("--out").arg(folder));
+        launcher.edit_config(node, |text| {
+            let (before, _) = text.split_once("contacts =").expect("the last setting");
+            let before = before.replace("name =", "id =").replace("zone =", "# zone =");
+            format!("{before}vnodes = 16\nreplication = 3\n{list}")
+        });
+    }
+}
 
 #[test]
 #[ignore = "slow: .ci/deep stories"]
@@ -16,13 +38,8 @@ fn a_fourth_node_joins_and_leaves_and_its_id_is_never_used_again() {
         up.run(&["put", "carts", &format!("cart {cart}"), "apples", "--level", "all"]);
     }
     up.add_node(4);
-    let node = up.env("QUOIT_HTTP_DATA", "true").serve("n4");
+    let node = up.serve("n4");
     until("the join is staged", || wanted(up.run(&["plan"]), |plan| plan.contains("n4")));
-    // The node does not serve yet, but its HTTP server reaches the cluster through its contacts.
-    let tables = until("n4 lists the tables", || {
-        wanted(http_get(up.http_address(3), "/v1/tables")?, |it| it.status == 200)
-    });
-    assert!(tables.body.contains("carts"));
     up.run(&["apply", "--wait"]);
     up.wait_for_states(&["serving", "serving", "serving", "serving"]);
     assert_eq!(up.run(&["keys", "carts"]).lines().count(), 50);
@@ -72,25 +89,7 @@ fn members_with_ids_and_a_list_refill_a_lost_disk_and_take_a_node_with_a_name() 
     up.run(&["tables", "create", "carts"]);
     up.run(&["put", "carts", "alice", "apples", "--level", "all"]);
     up.stop();
-    // Give the nodes the files of an earlier release.
-    let entry = |number: u16| {
-        let port = launcher.base_port() + number - 1;
-        format!("[[cluster.members]]\nid = 'n{number}'\naddress = '127.0.0.1:{port}'\n")
-    };
-    let list = [1, 2, 3].map(entry).concat();
-    for node in ["n1", "n2", "n3"] {
-        let folder = launcher.directory.join(node);
-        for file in ["node.pem", "node.key"] {
-            fs::remove_file(folder.join(file)).expect("up made it");
-        }
-        let mut issue = launcher.command(&["ca", "issue", "--node", node, "--dir"]);
-        succeeds(issue.arg(&launcher.directory).arg("--out").arg(folder));
-        launcher.edit_config(node, |text| {
-            let (before, _) = text.split_once("contacts =").expect("the last setting");
-            let before = before.replace("name =", "id =").replace("zone =", "# zone =");
-            format!("{before}vnodes = 16\nreplication = 3\n{list}")
-        });
-    }
+    use_ids(&launcher);
     fs::remove_dir_all(launcher.directory.join("n2/data")).expect("the node has stopped");
 
     let up = launcher.nodes(4).start();

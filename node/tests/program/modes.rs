@@ -35,21 +35,20 @@ fn all_in(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn nodes_can_read_the_certificates_that_are_made_for_them() {
+fn everybody_can_read_certificates_and_only_their_owner_can_read_keys() {
     for umask in ["000", "022", "077"] {
         let scratch = tempfile::tempdir().expect("a temporary directory");
         // The Debian package creates /etc/quoit with this mode, so that new files belong to the group of the nodes.
         let directory = scratch.path();
         fs::set_permissions(directory, fs::Permissions::from_mode(0o2750)).expect("ours");
-        let config = directory.join("quoit.toml");
-        let members = "[[cluster.members]]\nid = \"n1\"\naddress = \"127.0.0.1:7801\"\n";
-        fs::write(&config, format!("[cluster]\n{members}")).expect("ours");
         let ca = || {
             let mut command = quoit(umask);
             command.arg("ca");
             command
         };
-        succeeds(ca().args(["members", "--config"]).arg(&config).arg("--dir").arg(directory));
+        succeeds(ca().args(["init", "--dir", "authority"]).current_dir(directory));
+        let node = ["issue", "--node-name", "n1", "--dir", "authority", "--out", "n1"];
+        succeeds(ca().args(node).current_dir(directory));
         let issue = ["issue", "--for-client", "shop", "--dir"];
         succeeds(
             ca().args(issue)
@@ -63,15 +62,12 @@ fn nodes_can_read_the_certificates_that_are_made_for_them() {
                 .arg(directory.join("new/shop/client.pem")),
         );
         for (path, expected) in [
-            ("n1", 0o2750),
+            ("n1", 0o2755),
             ("n1/authority.pem", 0o644),
             ("n1/node.pem", 0o644),
-            ("n1/node.key", 0o640),
-            ("authority", 0o2700),
+            ("n1/node.key", 0o600),
             ("authority/authority.key", 0o600),
             ("authority/revoked.pem", 0o644),
-            ("client", 0o2700),
-            ("client/client.key", 0o600),
             ("new", 0o2755),
             ("new/shop", 0o2755),
             ("new/shop/client.pem", 0o644),

@@ -88,18 +88,20 @@ impl Cluster {
         token: &str,
         body: &str,
     ) -> (u16, String) {
-        let mut stream =
-            TcpStream::connect(("127.0.0.1", self.base_port() + 99 + node)).expect("it listens");
         let length = body.len();
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
              Authorization: Bearer {token}\r\nContent-Length: {length}\r\n\r\n{body}"
         );
-        stream.write_all(request.as_bytes()).expect("it reads");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("it answers");
-        let status = answer.split(' ').nth(1).expect("a status").parse().expect("a number");
-        (status, answer)
+        // A node closes its port for a moment when it has got its id.
+        until("the node answers", || -> std::io::Result<_> {
+            let mut stream = TcpStream::connect(("127.0.0.1", self.base_port() + 99 + node))?;
+            stream.write_all(request.as_bytes())?;
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer)?;
+            let status = answer.split(' ').nth(1).ok_or(std::io::ErrorKind::UnexpectedEof)?;
+            Ok((status.parse().expect("a number"), answer.clone()))
+        })
     }
 
     fn audit(&self, node: usize) -> Vec<serde_json::Value> {

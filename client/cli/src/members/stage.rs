@@ -16,8 +16,7 @@ use crate::output::{Output, note};
 
 /// Check that a new node is waiting to join, or change its capacity or zone first.
 ///
-/// The node stages its join by itself when it is started with `quoit serve`. `quoit ca invite` creates its
-/// configuration.
+/// The node stages its join by itself when it is started with `quoit serve` and a new name.
 #[derive(Debug, Args)]
 pub struct JoinArguments {
     /// The new node.
@@ -206,22 +205,10 @@ fn check_joining(record: &ClusterRecord, node: NodeId) -> Result<(), CommandErro
              leave with `{quoit} leave`",
             quoit = command::client()
         )
-    } else if record.members.iter().all(|member| record.names().name_of(member.id).is_some()) {
+    } else {
         format!(
             "no node has asked to join as {node}: start a node with a new name, and `{quoit} plan` shows its id",
             quoit = command::client()
-        )
-    } else if record.layout.as_ref().is_some_and(|layout| layout.former.contains(&node)) {
-        format!(
-            "{node} has left the cluster, and its id is not used again: create a node with another id with \
-             `{quoit} ca invite`, and start it with `{quoit} serve`",
-            quoit = command::program()
-        )
-    } else {
-        format!(
-            "{node} has not asked to join yet: create its configuration with `{quoit} ca invite`, start it with \
-             `{quoit} serve`, and try again",
-            quoit = command::program()
         )
     }))
 }
@@ -357,8 +344,8 @@ mod tests {
         assert_eq!(check_joining(&record, NodeId(4)), Ok(()));
         for (node, why) in [
             (1, "n1 is a member already"),
-            (5, "n5 has not asked to join yet"),
-            (6, "n6 has left the cluster, and its id is not used again"),
+            (5, "no node has asked to join as n5"),
+            (6, "no node has asked to join as n6"),
         ] {
             let error = check_joining(&record, NodeId(node)).expect_err("it has not asked");
             assert!(error.to_string().starts_with(why), "{error}");

@@ -256,48 +256,6 @@ fn the_error_for_a_damaged_authority_names_the_file() {
     assert!(matches!(days, Err(AuthorityError::Validity(0))));
 }
 
-fn member(number: u64, address: &str) -> (NodeId, quoit_ring::Address) {
-    (NodeId(number), address.parse().unwrap())
-}
-
-#[test]
-fn missing_certificates_of_members_are_created_and_others_kept() {
-    let directory = tempfile::tempdir().unwrap();
-    let members = [member(1, "127.0.0.1:7101"), member(2, "127.0.0.1:7102")];
-    let first = prepare_members(directory.path(), &members, true, now()).unwrap();
-    assert_eq!(first.made.len(), 3);
-    let key = directory.path().join("n2/node.key");
-    assert_eq!(fs::metadata(&key).unwrap().permissions().mode() & 0o7777 & !0o640, 0);
-    let private = directory.path().join("authority");
-    assert_eq!(fs::metadata(private).unwrap().permissions().mode() & 0o077, 0);
-    for id in [1, 2] {
-        let place = directory.path().join(format!("n{id}"));
-        let tls = TlsSettings {
-            authority: place.join(AUTHORITY_CERTIFICATE),
-            certificate: place.join("node.pem"),
-            key: place.join("node.key"),
-            revoked: None,
-        };
-        check_credentials(&tls, first.cluster, NodeId(id), since_1970(now())).unwrap();
-    }
-
-    fs::remove_file(directory.path().join("n2/node.pem")).unwrap();
-    let again = prepare_members(directory.path(), &members, true, now()).unwrap();
-    assert_eq!(again.cluster, first.cluster);
-    assert_eq!(again.made, [directory.path().join("n2")]);
-    assert!(prepare_members(directory.path(), &members, true, now()).unwrap().made.is_empty());
-}
-
-#[test]
-fn with_members_on_several_hosts_no_authority_is_created_by_itself() {
-    let directory = tempfile::tempdir().unwrap();
-    let members = [member(1, "127.0.0.1:7101"), member(2, "192.0.2.2:7101")];
-    let error = prepare_members(directory.path(), &members, true, now()).unwrap_err();
-    assert!(error.to_string().contains("share one authority"), "{error}");
-    assert!(!directory.path().join("authority").exists());
-    prepare_members(directory.path(), &members, false, now()).unwrap();
-}
-
 #[test]
 fn a_renewed_certificate_keeps_its_names_rights_and_key() {
     let (directory, authority) = authority();

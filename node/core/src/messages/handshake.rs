@@ -216,7 +216,7 @@ impl std::fmt::Display for Twin {
         write!(
             formatter,
             "a second node with the id {node} runs at {refused}, and is refused while {node} runs at {running}: stop \
-             the wrong one; a new node needs an id of its own (`quoit ca invite`)"
+             the wrong one; a new node needs a name of its own"
         )
     }
 }

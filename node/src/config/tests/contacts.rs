@@ -47,7 +47,6 @@ fn a_joining_node_knows_contacts_and_itself() {
     let contacts =
         ["127.0.0.1:7101", "127.0.0.1:7102"].map(|at| at.parse::<quoit_ring::Address>().unwrap());
     assert_eq!(config.cluster.contacts, contacts);
-    assert_eq!(config.genesis().members.len(), 1);
     assert_eq!(parse(&config.to_toml()).unwrap(), config);
 }
 
@@ -73,10 +72,10 @@ fn a_cluster_with_a_contact_on_another_host_is_not_local() {
 
 #[test]
 fn contacts_and_settings_of_a_new_cluster_exclude_each_other() {
-    let because = "is only for the initial members of a new cluster: remove it, or remove contacts";
+    let because = "has no effect beside contacts: remove it";
     for (key, line) in [("vnodes", "vnodes = 8"), ("replication", "replication = 1")] {
         let expected = format!(
-            "line 15: cluster.{key}: {because}; `quoit init` has options for nodes with names"
+            "line 15: cluster.{key}: {because}; `quoit init` has the options of a new cluster"
         );
         refused("contacts =", &format!("{line}\ncontacts ="), &expected);
     }

@@ -6,7 +6,7 @@ use quoit_client::{Client, MembersError};
 use quoit_core::enrolment::{EmptyNode, Enrolled, Step};
 use quoit_protocol::members::MembersChange;
 
-use super::{Candidate, JoinClusterError, Problem};
+use super::{Candidate, JoinClusterError, Problem, has_replicas};
 
 /// The status of a node with a name whose join is staged.
 pub const WAITS_FOR_PLAN: &str = "waits to join: run quoit resize, or quoit plan and quoit apply";
@@ -33,8 +33,7 @@ impl Candidate<'_> {
         let mut record = self.checked(client.members(None).await)?;
         if node.borrow().on_record(&record) == Step::Claim {
             let applicant = Box::new(node.borrow().applicant().clone());
-            // A member that has lost its disk is not held up, because its replicas are needed.
-            if record.living_member(&applicant.name).is_none() {
+            if !record.living_member(&applicant.name).is_some_and(|it| has_replicas(&record, it)) {
                 self.check_rules(client, &record).await?;
             }
             let claimed = client.change_members(None, MembersChange::Claim(applicant)).await;

@@ -248,6 +248,7 @@ fn a_token_signs_at_a_new_node_and_is_in_no_file(cluster: &Cluster, shop: Key<'_
     let _node = cluster.serve_http(4);
     until("n4 is staged", || cluster.does(ADMIN, "plan").contains("n4 joins"));
     cluster.does(ADMIN, "apply --yes");
+    cluster.wait_for_states(&["serving"; 4]);
     cluster.until_reads(4, shop);
 
     // This includes the records, the snapshot and the logs of all nodes. The name shows that the search finds what is there.
