@@ -143,7 +143,7 @@ impl BackupService {
         let mut state = self.0.state();
         let is_first = state.record.is_none();
         // Without a schedule, the threads are needed only to delete the parts of an earlier one.
-        if is_first && record.backup_schedule().is_none() && !self.0.has_directory(record) {
+        if is_first && record.backup_schedule().is_none() && !self.0.has_directory() {
             return;
         }
         let former = state.record.replace(Arc::new(record.clone()));
@@ -243,12 +243,8 @@ impl Shared {
         BackupTime::of(self.host.now())
     }
 
-    /// Only a record with an extension can ever have had a schedule, so other clusters do not even look.
-    fn has_directory(&self, record: &ClusterRecord) -> bool {
-        record.extension.is_some()
-            && Snapshots::new(&self.directory)
-                .in_directories(&self.host.data_directories())
-                .exists()
+    fn has_directory(&self) -> bool {
+        Snapshots::new(&self.directory).in_directories(&self.host.data_directories()).exists()
     }
 
     /// Changes the state, and wakes the threads.

@@ -87,7 +87,7 @@ impl Membership {
         self.wake
     }
 
-    /// Something has happened that may let a move continue. Call this only while the record has a layout.
+    /// Something has happened that may let a move continue.
     pub(crate) fn wake_at(&mut self, at: Instant) {
         self.wake = Some(self.wake.map_or(at, |wake| wake.min(at)));
     }

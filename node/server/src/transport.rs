@@ -206,9 +206,8 @@ impl Transport {
     }
 
     /// Sets the members to stay connected to; this node itself is skipped. Connections that this node dialled
-    /// to other nodes are closed. Connections that such nodes opened are closed only between the first cluster
-    /// record and the first change of members: after it, the core tells these nodes that they have left. A
-    /// member with several possible addresses is listed once for each. Call within the runtime.
+    /// to other nodes are closed. Connections that such nodes opened stay: the core tells these nodes that they
+    /// have left. A member with several possible addresses is listed once for each. Call within the runtime.
     pub fn set_members(&self, members: &[(NodeId, SocketAddr)]) {
         for (node, addresses, reachable, removed) in self.shared().set_members(members) {
             let dialler = Dialler::new(Arc::clone(self.shared()), node, addresses, reachable);

@@ -125,7 +125,7 @@ pub fn prepare(options: &UpOptions) -> Result<Prepared, UpError> {
     prepare_client(&client_directory, &authority, &manifest, &contacts, now)?;
     let mut nodes = Vec::new();
     for number in changed.numbers() {
-        nodes.push(prepare_node(directory, &authority, &changed, number, now)?);
+        nodes.push(prepare_node(directory, &authority, (&changed, record.as_ref()), number, now)?);
     }
     if changed != manifest {
         changed.write(directory)?;
@@ -333,26 +333,29 @@ fn replace_former_contacts(
 fn prepare_node(
     directory: &Path,
     authority: &Authority,
-    manifest: &Manifest,
+    (manifest, record): (&Manifest, Option<&ClusterRecord>),
     number: u16,
     now: SystemTime,
 ) -> Result<PreparedNode, UpError> {
     let id = NodeId(number.into());
     let (of_authority, directory) = (directory, directory.join(id.to_string()));
     let config_path = directory.join(NODE_CONFIGURATION);
-    if !config_path.exists() {
-        fs::create_dir_all(&directory).map_err(failed("made", &directory))?;
-        let mut tls = format!("secret_file = \"../{SHARED_SECRET}\"");
-        if of_authority.join(AUTHORITY_KEY).exists() {
-            let subject = Subject::Named(name_of(id), None);
-            prepare_credentials(&directory, authority, &subject, "node", now)?;
-            hand_out_secret(of_authority, &directory)?;
-            tls = format!(
-                "authority = \"{AUTHORITY_CERTIFICATE}\"\ncertificate = \"node.pem\"\nkey = \"node.key\""
-            );
-        }
-        write_whole(&config_path, &config_text(authority.cluster(), manifest, number, &tls))?;
+    fs::create_dir_all(&directory).map_err(failed("made", &directory))?;
+    // A member of an earlier release stays known by its id alone, also if its folder is lost.
+    let has_id =
+        record.is_some_and(|it| it.member(id).is_some() && it.names().name_of(id).is_none());
+    let mut tls = format!("secret_file = \"../{SHARED_SECRET}\"");
+    if of_authority.join(AUTHORITY_KEY).exists() {
+        let subject = if has_id { Subject::Node(id) } else { Subject::Named(name_of(id), None) };
+        prepare_credentials(&directory, authority, &subject, "node", now)?;
+        hand_out_secret(of_authority, &directory)?;
+        tls = format!(
+            "authority = \"{AUTHORITY_CERTIFICATE}\"\ncertificate = \"node.pem\"\nkey = \"node.key\""
+        );
     }
+    let known_by = if has_id { "id" } else { "name" };
+    let text = config_text(authority.cluster(), manifest, (known_by, number), &tls);
+    write_if_missing(&config_path, &text)?;
     let config = load_config(&config_path)?;
     let is_joining = manifest.added.contains(&number) && record_of(&config).is_none();
     Ok(PreparedNode { id, is_joining, config_path, config, log_path: directory.join("log.txt") })
@@ -387,8 +390,14 @@ pub(crate) fn prepare_credentials(
     write_if_missing(&directory.join(AUTHORITY_CERTIFICATE), authority.certificate_pem())
 }
 
-/// The configuration of a node, with the settings `tls` in their section. Each node has a rack of its own.
-fn config_text(cluster: ClusterId, manifest: &Manifest, number: u16, tls: &str) -> String {
+/// The configuration of a node, which is `known_by` its `id` or its `name`, with the settings `tls` in their section.
+/// Each node has a rack of its own.
+fn config_text(
+    cluster: ClusterId,
+    manifest: &Manifest,
+    (known_by, number): (&str, u16),
+    tls: &str,
+) -> String {
     let s3 = manifest
         .s3_address(number)
         .map_or_else(String::new, |it| format!("\n[s3]\nlisten = \"{it}\"\n"));
@@ -397,7 +406,7 @@ fn config_text(cluster: ClusterId, manifest: &Manifest, number: u16, tls: &str) 
         r#"# Made by `quoit up`. `quoit serve --config FILE --check` shows all settings.
 
 [node]
-name = "n{number}"
+{known_by} = "n{number}"
 data_directory = "data"
 listen = "{}"
 zone = "{}/r{number}"

@@ -214,7 +214,9 @@ impl World {
     /// Judges a line of a node's log, if it counts a call as in doubt.
     pub(super) fn observe_doubt(&mut self, line: &str) {
         let is_possible = self.items.retries.on_logged(line);
-        let is_disturbed = !self.tally.faults.is_empty() || self.newest_record().layout.is_some();
+        let record = self.newest_record();
+        let has_moved = record.configurations.iter().any(|number| number.0 > 1);
+        let is_disturbed = !self.tally.faults.is_empty() || record.is_separate() || has_moved;
         if let Some(is_possible) = is_possible {
             *self.tally.calls.entry("in doubt").or_default() += 1;
             self.checks

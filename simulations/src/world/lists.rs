@@ -39,9 +39,7 @@ impl World {
         operation: &Operation,
         written: &Written,
     ) {
-        let Some(record) = self.record.as_ref().filter(|record| record.layout.is_some()) else {
-            return;
-        };
+        let Some(record) = self.record.as_ref() else { return };
         let plan = self.tables.plan(operation.table);
         // A removed member that reaches no other node goes on to acknowledge writes for which it is enough.
         let may_be_left_behind = self.losses.contains(&Loss::RunningMember)

@@ -36,8 +36,7 @@ impl World {
     fn has_contacts(&self, node: usize) -> bool {
         let have_changed = |record: &ClusterRecord| {
             let initial = self.genesis.members.iter().map(|member| member.id);
-            // With several datacenters, the first record has a layout.
-            record.layout.is_some() && (!record.is_separate() || !initial.eq(ids_of(record)))
+            !initial.eq(ids_of(record))
         };
         node >= self.genesis.members.len() || self.record.as_deref().is_some_and(have_changed)
     }

@@ -74,10 +74,7 @@ impl World {
         self.checks.owners.on_record(&record);
         self.checks.tables.on_record(&record);
         self.checks.revocations.on_record(&record);
-        let has_layout = record.layout.is_some();
-        if has_layout {
-            self.follow_members(cluster, at.node, &record);
-        }
+        self.follow_members(cluster, at.node, &record);
         if self.record.as_ref().is_none_or(|known| known.epoch < record.epoch) {
             let before = self.record.replace(record);
             self.note_new_tables(cluster);
@@ -85,17 +82,12 @@ impl World {
             self.note_tracking(cluster.time_us());
             self.on_newer_record(cluster, before.as_deref());
         }
-        if has_layout {
-            self.note_followed_joint(cluster);
-        }
+        self.note_followed_joint(cluster);
     }
 
     /// Compares the newest record with the one before it.
     fn on_newer_record(&mut self, cluster: &mut SimulatedCluster, before: Option<&ClusterRecord>) {
         let (Some(before), Some(record)) = (before, self.record.as_deref()) else { return };
-        if record.layout.is_none() {
-            return;
-        }
         if record.datacenters().len() > before.datacenters().len() {
             self.tally.features.insert(Feature::DatacenterJoins);
         }

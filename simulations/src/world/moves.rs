@@ -159,7 +159,7 @@ impl World {
     /// A node that holds keys of a virtual node without a seat there. Damaged disks are left out,
     /// because their digests may count keys that are not there.
     fn leftover(&self, cluster: &SimulatedCluster) -> Option<(NodeId, VnodeIndex)> {
-        let record = self.record.as_ref().filter(|record| record.layout.is_some())?;
+        let record = self.record.as_ref()?;
         for (at, machine) in cluster.machines.iter().enumerate() {
             let (Some(process), false) = (&machine.process, self.histories[at].is_damaged) else {
                 continue;

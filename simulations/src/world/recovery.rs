@@ -81,7 +81,7 @@ impl World {
     fn lacks_voters(&self, cluster: &SimulatedCluster, record: &ClusterRecord) -> bool {
         let is_left = |node: NodeId| self.histories[index_of(node)].standing != Standing::Gone;
         let can_be_answered = |node: NodeId| {
-            let is_owner = |it: &NodeId| record.layout.is_none() || record.owned_vnodes(*it) > 0;
+            let is_owner = |it: &NodeId| record.owned_vnodes(*it) > 0;
             let others = record.members.iter().map(|it| it.id).filter(|it| *it != node);
             let awaited: Vec<NodeId> =
                 others.filter(|it| is_owner(it) && !record.is_dead(*it)).collect();

@@ -252,8 +252,7 @@ impl NodeCore {
         self.advance_continuity(now, effects);
     }
 
-    /// Whether a peer is no member of the record in force. If this record is from before the first change of members, the
-    /// handshake admits only such peers that follow a later one.
+    /// Whether a peer is no member of the record in force.
     pub(super) fn is_not_member(&self, peer: NodeId) -> bool {
         self.record().is_some_and(|record| record.member(peer).is_none())
     }
