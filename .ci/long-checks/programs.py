@@ -14,7 +14,7 @@ import processes
 from processes import TOP, BuildError, Command, output
 
 # The release from which the rolling upgrades begin.
-PREVIOUS_RELEASE = "cab4e759"
+PREVIOUS_RELEASE = "0a4fcc58"
 
 TARGET = TOP / os.environ.get("CARGO_TARGET_DIR", "target")
 FOLDER = TARGET / "long"
