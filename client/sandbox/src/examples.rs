@@ -18,7 +18,7 @@ use quoit_client::{
     Client, ClientBuilder, ConflictPolicy, ConnectError, Table, TableOptions, blocking,
 };
 use quoit_node::serve::{self, ServeError, ServeOptions};
-use quoit_node::up::{PreparedNode, UpOptions, fetch, prepare};
+use quoit_node::up::{Prepared, PreparedNode, UpOptions, fetch, prepare};
 use quoit_ring::VnodeCount;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
@@ -127,7 +127,7 @@ impl Cluster {
         let program = directory.path().join("program");
         fs::create_dir(&program)?;
         env::set_current_dir(&program)?;
-        let prepared = prepare(&UpOptions {
+        let mut prepared = prepare(&UpOptions {
             directory: directory.path().join("quoit/quoit-data"),
             nodes: Some(1),
             replication: Some(1),
@@ -136,7 +136,7 @@ impl Cluster {
             datacenters: None,
             distance: None,
         })?;
-        let node = prepared.nodes.into_iter().next().expect("the cluster has one node");
+        let node = prepared.nodes.pop().expect("the cluster has one node");
         // From here on, `drop` removes the directory in any case.
         let cluster = Self { directory_before, directory, _ports: ports };
         let address = node.config.http.listen;
@@ -144,7 +144,7 @@ impl Cluster {
         thread::Builder::new().name("node".to_owned()).spawn(move || told.send(serve(node)))?;
         runtime().block_on(async {
             tokio::select! {
-                made = make_table(address) => made,
+                made = make_table(&prepared, address) => made,
                 ended = ended => Err(match ended.expect("the node does not panic") {
                     Ok(()) => "the node was told to stop".into(),
                     Err(error) => error.into(),
@@ -173,13 +173,17 @@ fn serve(node: PreparedNode) -> Result<(), ServeError> {
     serve::run(node.config, options).map(drop)
 }
 
-/// Creates the table once the node is ready. Connecting earlier would take longer: a packet to a port on which
+/// Creates the cluster and the table once the node runs. Connecting earlier would take longer: a packet to a port on which
 /// nobody listens is lost, and QUIC repeats it only after a second.
-async fn make_table(address: SocketAddr) -> Result<(), Box<dyn Error + Send + Sync>> {
-    until_async("the node is ready", async || {
-        fetch(address, "/readyz", POLL_TIMEOUT).await.is_ok_and(|answer| answer.status == 200)
-    })
-    .await;
+async fn make_table(
+    prepared: &Prepared,
+    address: SocketAddr,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let status = async |path| fetch(address, path, POLL_TIMEOUT).await.map(|answer| answer.status);
+    until_async("the node runs", async || status("/healthz").await.is_ok()).await;
+    prepared.init_in_process().await?;
+    until_async("the node is ready", async || status("/readyz").await.is_ok_and(|it| it == 200))
+        .await;
     let client = connect().await?;
     client.create_table(TABLE, options(ConflictPolicy::Siblings)).await?;
     client.close().await;

@@ -448,7 +448,8 @@ fn the_packaged_file_shows_every_setting_with_its_default() {
         ("QUOIT_CLUSTER_CONTACTS", "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"),
         ("QUOIT_CLUSTER_ID", CLUSTER),
     ];
-    let environment = set_by_unit.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let environment: BTreeMap<_, _> =
+        set_by_unit.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let directory = Path::new("/etc/quoit");
     let usual = Config::parse(PACKAGED, directory, &environment).unwrap();
 
@@ -461,12 +462,15 @@ fn the_packaged_file_shows_every_setting_with_its_default() {
         let setting = line.strip_prefix('#').filter(|rest| is_setting(rest));
         let _ = writeln!(shown, "{}", setting.unwrap_or(line));
     }
-    let mut written = Config::parse(&shown, directory, &BTreeMap::new()).unwrap();
+    // The contacts have no default.
+    let contacts =
+        environment.into_iter().filter(|(name, _)| name == "QUOIT_CLUSTER_CONTACTS").collect();
+    let mut written = Config::parse(&shown, directory, &contacts).unwrap();
     written.overrides.clone_from(&usual.overrides);
     assert_eq!(written, usual, "a value that is shown is not the default");
 
-    // For tests only.
-    let unlisted = ["offset_ms"];
+    // The first is for tests only, and the second has an example in place of a default.
+    let unlisted = ["offset_ms", "contacts"];
     for line in usual.to_toml().lines().filter(|line| is_setting(line)) {
         let key = line.split(" = ").next().unwrap();
         let is_shown = shown.lines().any(|shown| shown.starts_with(&format!("{key} = ")));

@@ -1,13 +1,16 @@
 //! Creates the cluster of a new directory with `quoit init`, as an operator does.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::process::Stdio;
 
+use clap::Parser;
+use quoit_cli::{ClusterCommand, ConnectionOptions};
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use super::{Cluster, POLL_INTERVAL, POLL_TIMEOUT, READY_TIMEOUT, UpError, fetch};
+use super::{Cluster, POLL_INTERVAL, POLL_TIMEOUT, Prepared, READY_TIMEOUT, UpError, fetch};
 
 impl Cluster {
     /// Runs `quoit init`, unless a node has a cluster record.
@@ -45,6 +48,29 @@ impl Cluster {
             return Ok(());
         }
         Err(UpError::Init(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+    }
+}
+
+/// The command line of [`Prepared::init_in_process`].
+#[derive(Parser)]
+struct CommandLine {
+    #[command(flatten)]
+    options: ConnectionOptions,
+    #[command(subcommand)]
+    command: ClusterCommand,
+}
+
+impl Prepared {
+    /// Like [`Cluster::init`], for a process that has no program `quoit`. The nodes must answer at their ports.
+    ///
+    /// # Errors
+    /// [`UpError::Init`].
+    pub async fn init_in_process(&self) -> Result<(), UpError> {
+        let Some(arguments) = &self.init else { return Ok(()) };
+        let words = ["quoit".into(), "--client".into(), self.client_directory.clone().into()];
+        let line =
+            CommandLine::parse_from(words.into_iter().chain(arguments.iter().map(OsString::from)));
+        line.command.execute(&line.options).await.map_err(|error| UpError::Init(error.to_string()))
     }
 }
 
