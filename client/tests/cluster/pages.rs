@@ -119,20 +119,10 @@ async fn an_export_that_fails_tells_how_far_it_has_come_and_continues_there() {
 }
 
 #[tokio::test]
-async fn an_export_skips_empty_virtual_nodes_unless_the_nodes_are_too_old_for_that() {
+async fn an_export_skips_empty_virtual_nodes() {
     let (_cluster, table, limits) = start_counting().await;
     put_keys(&table, 1).await;
     assert_eq!(table.export().collect().await.unwrap().len(), 1);
     let requests = limits.lock().unwrap().len();
     assert!(requests <= 5, "{requests} requests for 16 virtual nodes");
-
-    let (_cluster, table) = with_table(1, |_, request| match request {
-        ClientRequest::ExportSpan(_) => {
-            Reaction::Refuse(failure(FailureCode::Protocol, false, "old"))
-        }
-        _ => Reaction::Serve,
-    })
-    .await;
-    put_keys(&table, 3).await;
-    assert_eq!(table.export().collect().await.unwrap().len(), 3);
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use quinn::{Connection, Endpoint};
 use quoit_certificates::bearer::Bearer;
 use quoit_core::event::ConnectionId;
-use quoit_core::handshake::{self};
+use quoit_core::handshake;
 use quoit_core::peer::{Class, PeerHello};
 use quoit_protocol::share::leaves_room;
 use quoit_ring::{ClusterId, Epoch, NodeId, ShardCount, ShardId, canonical};

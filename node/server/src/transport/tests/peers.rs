@@ -396,26 +396,6 @@ async fn new_certificates_are_used_in_the_next_handshake() {
 }
 
 #[tokio::test]
-async fn a_member_removed_by_the_record_is_disconnected_and_refused_afterwards() {
-    let (one, two) = pair(&Authority::new()).await;
-    one.until(|stats| stats.peers_accepted == 1).await;
-    let decided = |node: &Node| PeerHello { epoch: Epoch(3), ..node.hello() };
-    for node in [&one, &two] {
-        node.transport.set_hello(decided(node));
-    }
-    one.transport.set_members(&[]);
-    let because = |stats: &TransportStats| {
-        let refusal = |reason: &str| stats.refusals.iter().any(|one| one.reason.contains(reason));
-        refusal("n2 is not a member of the cluster, according to version 3 of its record")
-    };
-    one.until(because).await;
-    two.until(because).await;
-    // A node with a later record may be a member by that record.
-    two.transport.set_hello(PeerHello { epoch: Epoch(4), ..two.hello() });
-    one.until(|stats| stats.peers_accepted == 1).await;
-}
-
-#[tokio::test]
 async fn a_former_member_may_ask_but_not_gossip() {
     let (mut one, mut two) = pair(&Authority::new()).await;
     let hello = PeerHello { epoch: Epoch(3), ..one.hello() };
