@@ -126,7 +126,7 @@ fn serves_configuration(record: &ClusterRecord, head: &Head, cluster: &Cluster) 
 /// Adopts a client's hybrid time, unless it is so late that it would push the cluster into the future. A time
 /// that this node has already reached is accepted in any case.
 fn adopt_client_time(time: HybridTime, turn: &mut Turn<'_>) -> Result<(), Failure> {
-    if time > turn.time().max(turn.cluster.time_bound(turn.now)) {
+    if time > turn.time() && !turn.cluster.is_plausible(time, turn.now) {
         if let Some(problem) = turn.cluster.clocks.problem.clone() {
             return Err(not_done(FailureCode::NotServing, problem));
         }

@@ -183,11 +183,15 @@ impl Cluster {
     /// Whether the hybrid time of a message may be adopted. Without this limit, one node with a wrong clock would push
     /// the whole cluster into the future. Ignoring a time is safe: if a replica holds a later dot, it refuses the write
     /// with `Older`.
+    ///
+    /// Hybrid time never goes back. After the clocks were set back, a node therefore judges by its former clock: otherwise nodes
+    /// would refuse each other's times, and those that they have told their clients, until the clocks have caught up.
     pub(crate) fn is_plausible(&self, time: HybridTime, now: Now) -> bool {
         time <= self.time_bound(now)
+            || time <= self.clocks.former_time(now.instant).plus_ms(self.config.clock_offset_ms_max)
     }
 
-    /// The latest hybrid time that is adopted from a message. It depends on the corrected wall clock only. A bound
+    /// The latest hybrid time that the clocks explain. It depends on the corrected wall clock only. A bound
     /// relative to the hybrid time seen so far could be pushed further with each message.
     pub(crate) fn time_bound(&self, now: Now) -> HybridTime {
         let wall = WallTime(now.wall.0.saturating_add_signed(self.clocks.correction_ms));

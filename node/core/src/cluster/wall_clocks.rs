@@ -3,7 +3,7 @@
 
 use quoit_ring::{CorrectedClock, HybridTime, WallTime};
 
-use crate::time::Now;
+use crate::time::{Instant, Now};
 
 /// A peer's clock counts as ahead of this node's only beyond this difference, in milliseconds. Readings are rounded.
 const ROUNDING_MS: u64 = 2;
@@ -34,6 +34,8 @@ pub(crate) struct WallClocks {
     /// Whether the wall clock was far beyond the last lease at the start. Either the node was down for long, or the
     /// clock is wrong.
     pub(crate) has_started_late: bool,
+    /// While hybrid time is far ahead because the clocks were set back: a hybrid time, and when this node had it.
+    lead: Option<(HybridTime, Instant)>,
 }
 
 impl WallClocks {
@@ -47,6 +49,7 @@ impl WallClocks {
             fastest_ahead_ms: i64::MIN,
             checked_ahead_ms: ahead_ms,
             has_started_late,
+            lead: None,
         }
     }
 
@@ -54,6 +57,28 @@ impl WallClocks {
     pub(crate) fn correct(&mut self, ahead_ms: Vec<i64>, now: Now) {
         self.shown = self.latest_shown(now);
         self.corrected.correct(ahead_ms);
+    }
+
+    /// Notes this node's hybrid time. `bound` is the latest one that the clocks explain, and `offset_ms_max` their tolerance.
+    pub(crate) fn note_hybrid(
+        &mut self,
+        time: HybridTime,
+        bound: HybridTime,
+        offset_ms_max: u64,
+        now: Instant,
+    ) {
+        // Adopted times never exceed the bound in force. So messages cannot move it.
+        let in_force = bound.max(self.former_time(now).plus_ms(offset_ms_max));
+        if time <= bound {
+            self.lead = None;
+        } else if time > in_force.plus_ms(HYBRID_LEAD_MS_MAX) {
+            self.lead = Some((time, now));
+        }
+    }
+
+    /// What the clocks would show if they had not been set back, as long as hybrid time is still far ahead. Otherwise zero.
+    pub(crate) fn former_time(&self, now: Instant) -> HybridTime {
+        self.lead.map_or(HybridTime::ZERO, |(time, at)| time.plus_ms(now.ms_since(at)))
     }
 
     /// A time after the cut times of all writes so far. Hybrid time is one, but it is often seconds ahead of them.

@@ -69,6 +69,9 @@ impl NodeCore {
             walls_ahead_ms.iter().copied().max().unwrap_or(i64::MIN);
         self.cluster.clocks.correct(walls_ahead_ms, now);
         self.cluster.clocks.correction_ms = if is_wrong { offset } else { 0 };
+        let (bound, offset_ms_max) =
+            (self.cluster.time_bound(now), self.cluster.config.clock_offset_ms_max);
+        self.cluster.clocks.note_hybrid(self.shard.clock.last(), bound, offset_ms_max, now.instant);
         self.cluster.clocks.problem = is_wrong.then(|| {
             format!(
                 "this node's clock is {} s {} those of the other nodes: until it is corrected, the node \

@@ -289,3 +289,28 @@ fn many_restarts_move_hybrid_time_ahead_by_one_lease_at_most() {
     let last = time_of_write(&mut world);
     assert!(last <= first.plus_ms(world.time_us() / 1_000 + LEASE_MS), "from {first} to {last}");
 }
+
+#[test]
+fn clocks_that_are_right_again_end_all_refusals() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, table) = World::with_table(1, 3, options(policy));
+        world.ids().into_iter().for_each(|id| world.skew(id, 3_600_000));
+        world.run_ms(2_500);
+        world.put(node(1), table, put("k", "v")).expect("the clocks agree");
+        world.ids().into_iter().for_each(|id| world.skew(id, 0));
+        world.run_ms(3_000);
+        // Each write carries the time of the previous answer to another node, as a session does.
+        let mut time = HybridTime::ZERO;
+        for id in [1, 2, 3, 1, 3, 2, 1].map(node) {
+            let mut write = world.write(id, table, put("k", "v"));
+            write.head.time = time;
+            let request = world.send(id, write);
+            time = world.written(request).expect("the time is the cluster's own").time;
+        }
+        let mut write = world.write(node(1), table, put("k", "v"));
+        write.head.time = time.plus_ms(3_600_000);
+        let request = world.send(node(1), write);
+        let failure = world.written(request).expect_err("no node has had this time");
+        assert_eq!(failure.code, FailureCode::TimeAhead);
+    }
+}
