@@ -168,7 +168,8 @@ impl RecordedKind {
 }
 
 impl Recorder {
-    /// Creates a recorder that ignores operations that were due before `measured_from_ns`.
+    /// Creates a recorder that ignores operations that were started before `measured_from_ns`. Those that were only due by then count:
+    /// under overload, the backlog has no others.
     pub(crate) fn new(measured_from_ns: u64, interval_ns: u64) -> Self {
         assert!(interval_ns > 0, "time is cut into intervals");
         Self {
@@ -184,7 +185,7 @@ impl Recorder {
 
     /// Records an operation that has ended. Returns whether it counts as done in the measurement.
     pub(crate) fn record(&mut self, kind: Kind, times: Times, ended: OperationResult) -> bool {
-        if times.intended_ns < self.measured_from_ns {
+        if times.started_ns < self.measured_from_ns {
             return false;
         }
         self.pack_intervals_before(times.ended_ns);
@@ -299,11 +300,24 @@ mod tests {
     }
 
     #[test]
+    fn the_backlog_of_the_warm_up_counts_once_it_is_started() {
+        let mut recorder = Recorder::new(SECOND, SECOND);
+        let late = times(0, 2 * SECOND, 3 * SECOND);
+        assert!(recorder.record(
+            Kind::Put,
+            late,
+            OperationResult::Done(OperationCounts::default())
+        ));
+        recorder.record(Kind::Put, late, OperationResult::Failed("overloaded"));
+        assert_eq!(recorder.tally(3 * SECOND), Tally { ms: 2_000, done: 1, errors: 1 });
+    }
+
+    #[test]
     fn only_what_was_done_after_the_warm_up_has_a_latency_from_its_intended_start() {
         let mut recorder = Recorder::new(SECOND, SECOND);
         let done =
             OperationResult::Done(OperationCounts { absent: 1, ..OperationCounts::default() });
-        assert!(!recorder.record(Kind::Get, times(SECOND - 1, SECOND, 2 * SECOND), done));
+        assert!(!recorder.record(Kind::Get, times(0, SECOND - 1, 2 * SECOND), done));
         assert!(recorder.record(
             Kind::Get,
             times(SECOND, SECOND + 250_000, SECOND + 750_000),
