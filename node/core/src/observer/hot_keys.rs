@@ -1,4 +1,4 @@
-//! Finds the keys with the most requests, with the space-saving sketch (Metwally, Agrawal and El Abbadi, "Efficient
+//! Finds the partitions with the most requests, with the space-saving sketch (Metwally, Agrawal and El Abbadi, "Efficient
 //! Computation of Frequent and Top-k Elements in Data Streams", 2005) over a sample of the requests.
 //!
 //! The sketch has a limited number of counters. A new key takes the counter with the lowest count, and begins with
@@ -52,7 +52,10 @@ pub(crate) struct HotKeys {
 
 #[derive(Debug)]
 struct Counted {
+    /// The first key of the partition that was counted.
     key: StoredKey,
+    /// Whether other keys of the partition were requested too.
+    has_others: bool,
     /// Number of requests, including those of other keys that had this counter before.
     count: u64,
     /// How much of `count` may belong to other keys.
@@ -92,12 +95,15 @@ impl HotKeys {
         self.adjust_sampling(now);
         self.skip = self.draw_skip();
         let token = key.token();
-        let same = |(at, known): (usize, &Token)| *known == token && self.counted[at].key == *key;
+        let same = |(at, known): (usize, &Token)| {
+            *known == token && self.counted[at].key.table() == key.table()
+        };
         let at = match self.tokens.iter().enumerate().position(same) {
             Some(at) => at,
             None => self.begin(token, key),
         };
         let counted = &mut self.counted[at];
+        counted.has_others |= counted.key != *key;
         counted.count += stands_for;
         counted.writes += stands_for * u64::from(is_write);
     }
@@ -106,7 +112,13 @@ impl HotKeys {
     fn begin(&mut self, token: Token, key: &StoredKey) -> usize {
         if self.counted.len() < COUNTED_MAX {
             self.tokens.push(token);
-            self.counted.push(Counted { key: key.clone(), count: 0, error: 0, writes: 0 });
+            self.counted.push(Counted {
+                key: key.clone(),
+                has_others: false,
+                count: 0,
+                error: 0,
+                writes: 0,
+            });
             return self.counted.len() - 1;
         }
         let least = self.counted.iter().enumerate().min_by_key(|(_, counted)| counted.count);
@@ -114,6 +126,7 @@ impl HotKeys {
         let counted = &mut self.counted[at];
         self.tokens[at] = token;
         counted.key = key.clone();
+        counted.has_others = false;
         counted.error = counted.count;
         counted.writes = 0;
         at
@@ -173,13 +186,22 @@ impl HotKeys {
         hottest.sort_by_key(|counted| std::cmp::Reverse(lower_bound(counted)));
         hottest.truncate(REPORTED_MAX);
         let hot_key = |counted: &Counted| HotKey {
-            key: shown(&counted.key, vnodes),
+            key: counted.shown(vnodes),
             per_second: lower_bound(counted).saturating_mul(1_000_000).div_ceil(window_us),
             writes_permille: u16::try_from(counted.writes * 1_000 / lower_bound(counted).max(1))
                 .unwrap_or(u16::MAX)
                 .min(1_000),
         };
         hottest.into_iter().map(hot_key).collect()
+    }
+}
+
+impl Counted {
+    /// The partition, with the sort key if all requests were for one key.
+    fn shown(&self, vnodes: VnodeCount) -> ShownKey {
+        let Self { key, has_others, .. } = self;
+        let sort = if *has_others { Default::default() } else { key.sort() };
+        ShownKey::new(key.table(), vnodes.vnode_of(key.token()), &key.partition(), &sort)
     }
 }
 
