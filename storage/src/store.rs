@@ -42,6 +42,7 @@ mod checkpoint;
 mod cleanup;
 mod collect;
 mod compare;
+mod dead_runs;
 mod delayed;
 mod derived;
 mod distrust;
@@ -107,6 +108,7 @@ pub use collect::Collectible;
 pub use compare::{
     ChangeSearch, KeySpan, Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown,
 };
+pub use dead_runs::{DEAD_ROWS_MAX, DeadRun, DeadRunSearch};
 pub use distrust::{Distrust, PlacementSet};
 pub use due::{DueKey, DueKeys, DueSearch};
 pub use flags::{FlagChange, FlagState};
@@ -213,6 +215,7 @@ struct Shared {
     coordinators_max: AtomicUsize,
     /// The keys whose derived entries a loss may have taken.
     underived: Mutex<Option<derived::Underived>>,
+    dead_runs: Mutex<dead_runs::DeadRuns>,
 }
 
 impl Shared {

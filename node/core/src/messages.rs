@@ -5,6 +5,7 @@
 
 pub(crate) mod calls;
 pub mod context;
+pub(crate) mod dead_runs;
 pub mod decision;
 pub mod decoding;
 pub(crate) mod document;

@@ -6,13 +6,14 @@ mod answers;
 
 use std::ops::Range;
 
+use bytes::Bytes;
 use quoit_protocol::Key;
 use quoit_ring::layout::RunningMove;
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime, NodeId, Table, VnodeIndex};
 use quoit_storage::codec;
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, FallbackWrite, Mutation, Portion};
+use quoit_storage::store::{Change, DeadRunSearch, FallbackWrite, Mutation, Portion};
 use quoit_storage::version::{Actor, Dot};
 
 pub use answers::answer;
@@ -21,10 +22,10 @@ pub(crate) use answers::{abridge, merged};
 use crate::cluster::Cluster;
 use crate::event::{Fence, StorageRequest};
 use crate::messages::peer::{
-    Detail, EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerEmptyVnodes, PeerHead,
-    PeerMerge, PeerMessage, PeerPage, PeerPageDescending, PeerPromise, PeerRead, PeerRows,
-    ReadAnswer, Recalled, Refusal, RelayedRequest, RowsAnswer, WireIndexRow, WireRow, WireSet,
-    out_of_line_values,
+    DeadRunAnswer, Detail, EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerDeadRun,
+    PeerEmptyVnodes, PeerHead, PeerMerge, PeerMessage, PeerPage, PeerPageDescending, PeerPromise,
+    PeerRead, PeerRows, ReadAnswer, Recalled, Refusal, RelayedRequest, RowsAnswer, WireIndexRow,
+    WireRow, WireRun, WireSet, out_of_line_values,
 };
 use crate::turn::Turn;
 
@@ -42,6 +43,8 @@ pub enum ReplicaRequest {
     Merge(PeerMerge),
     /// Read a page.
     Page(PeerPage, Direction),
+    /// Find the dead rows at the beginning of a range.
+    DeadRun(Box<PeerDeadRun>),
     /// Read rows of a local index.
     Rows(PeerRows),
     /// Name the virtual nodes in which a table has no keys.
@@ -74,6 +77,8 @@ pub enum ReplicaAnswer {
     /// The answer to a request for a page: the rows, whether the range goes on after them, and the floor under
     /// which they were read.
     Page(Result<(Vec<WireRow>, bool), Refusal>, HybridTime),
+    /// The dead rows at the beginning of a range.
+    DeadRun(Result<WireRun, Refusal>),
     /// The rows of a local index, and whether the range goes on after them.
     Rows(Result<(Vec<WireIndexRow>, bool), Refusal>),
     /// The runs of virtual nodes without keys.
@@ -87,6 +92,7 @@ impl ReplicaRequest {
             Self::Read(read) => &read.head,
             Self::Merge(merge) => &merge.head,
             Self::Page(page, _) => &page.head,
+            Self::DeadRun(asked) => &asked.head,
             Self::Rows(rows) => &rows.head,
             Self::EmptyVnodes(asked) => &asked.head,
             Self::Promise(promise) => &promise.head,
@@ -100,7 +106,9 @@ impl ReplicaRequest {
             Self::Promise(promise) => Some(promise.epoch),
             Self::Accept(accept) => Some(accept.epoch),
             Self::EmptyVnodes(asked) => Some(asked.epoch),
-            Self::Read(_) | Self::Merge(_) | Self::Page(..) | Self::Rows(_) => None,
+            Self::Read(_) | Self::Merge(_) | Self::Page(..) | Self::DeadRun(_) | Self::Rows(_) => {
+                None
+            }
         };
         Fence { epoch, ..self.head().fence() }
     }
@@ -111,6 +119,7 @@ impl ReplicaRequest {
             Self::Read(_) | Self::Promise(_) => ReplicaAnswer::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) | Self::Accept(_) => ReplicaAnswer::Merge(Err(refusal)),
             Self::Page(..) => ReplicaAnswer::Page(Err(refusal), HybridTime::ZERO),
+            Self::DeadRun(_) => ReplicaAnswer::DeadRun(Err(refusal)),
             Self::Rows(_) => ReplicaAnswer::Rows(Err(refusal)),
             Self::EmptyVnodes(_) => ReplicaAnswer::EmptyVnodes(Err(refusal)),
         }
@@ -122,7 +131,11 @@ impl ReplicaRequest {
             Self::Read(PeerRead { detail, .. })
             | Self::Page(PeerPage { detail, .. }, _)
             | Self::Promise(PeerPromise { detail, .. }) => *detail == Detail::Abridged,
-            Self::Merge(_) | Self::Accept(_) | Self::Rows(_) | Self::EmptyVnodes(_) => false,
+            Self::Merge(_)
+            | Self::Accept(_)
+            | Self::DeadRun(_)
+            | Self::Rows(_)
+            | Self::EmptyVnodes(_) => false,
         }
     }
 
@@ -133,6 +146,7 @@ impl ReplicaRequest {
             Self::Merge(merge) => merge.into(),
             Self::Page(page, Direction::Ascending) => page.into(),
             Self::Page(page, Direction::Descending) => PeerPageDescending(page).into(),
+            Self::DeadRun(asked) => asked.into(),
             Self::Rows(rows) => Box::new(rows).into(),
             Self::EmptyVnodes(asked) => asked.into(),
             Self::Promise(promise) => promise.into(),
@@ -149,6 +163,7 @@ impl ReplicaAnswer {
             Self::Recalled(_) => None,
             Self::Merge(merged) => merged.as_ref().err(),
             Self::Page(page, _) => page.as_ref().err(),
+            Self::DeadRun(run) => run.as_ref().err(),
             Self::Rows(rows) => rows.as_ref().err(),
             Self::EmptyVnodes(empty) => empty.as_ref().err(),
         }
@@ -161,6 +176,7 @@ impl ReplicaAnswer {
             Self::Read(..) | Self::Recalled(_) => Self::Read(Err(refusal), HybridTime::ZERO),
             Self::Merge(_) => Self::Merge(Err(refusal)),
             Self::Page(..) => Self::Page(Err(refusal), HybridTime::ZERO),
+            Self::DeadRun(_) => Self::DeadRun(Err(refusal)),
             Self::Rows(_) => Self::Rows(Err(refusal)),
             Self::EmptyVnodes(_) => Self::EmptyVnodes(Err(refusal)),
         }
@@ -177,6 +193,7 @@ impl ReplicaAnswer {
             }
             Self::Merge(merged) => MergeAnswer { time, merged }.into(),
             Self::Page(page, floor) => PageAnswer { time, page, floor: sent(floor) }.into(),
+            Self::DeadRun(run) => Box::new(DeadRunAnswer { time, run }).into(),
             Self::Rows(rows) => RowsAnswer { time, rows }.into(),
             Self::EmptyVnodes(empty) => EmptyVnodesAnswer { time, empty }.into(),
         }
@@ -287,23 +304,29 @@ pub fn admit(
             })
         }
         // Coordinators never ask a learner for a page, because a part of the rows may be missing.
-        ReplicaRequest::Page(..) | ReplicaRequest::Rows(_) if learns => Err(Refusal::Learning),
+        ReplicaRequest::Page(..) | ReplicaRequest::DeadRun(_) | ReplicaRequest::Rows(_)
+            if learns =>
+        {
+            Err(Refusal::Learning)
+        }
         ReplicaRequest::EmptyVnodes(asked) => Ok(StorageRequest::EmptyVnodes {
             table: table.id,
             placement,
             vnodes: head.vnode.0..asked.end,
         }),
         ReplicaRequest::Rows(rows) => admit_rows(record, table, rows),
+        ReplicaRequest::DeadRun(asked) => {
+            let PeerDeadRun { from, to, is_descending, at, floor, rows_max, .. } =
+                (**asked).clone();
+            check_range(record, head, &from, to.as_ref())?;
+            let direction =
+                if is_descending { Direction::Descending } else { Direction::Ascending };
+            let search =
+                DeadRunSearch { table: table.id, from, to, direction, at, floor, rows_max };
+            Ok(StorageRequest::DeadRun(Box::new(search), placement))
+        }
         ReplicaRequest::Page(page, direction) => {
-            // The configuration number and the trust of this replica hold for one virtual node, so the range must not
-            // leave it.
-            let (first, end) = quoit_storage::layout::vnode_range(record.vnodes, head.vnode);
-            let inside = page.from >= first
-                && end.as_ref().is_none_or(|end| page.to.as_ref().is_some_and(|to| to <= end));
-            let forwards = page.to.as_ref().is_none_or(|to| page.from <= *to);
-            if !inside || !forwards {
-                return Err(Refusal::Invalid);
-            }
+            check_range(record, head, &page.from, page.to.as_ref())?;
             Ok(StorageRequest::Page {
                 table: head.table,
                 placement,
@@ -317,6 +340,19 @@ pub fn admit(
             })
         }
     }
+}
+
+/// The configuration number and the trust of this replica hold for one virtual node, so a range must not leave it.
+fn check_range(
+    record: &ClusterRecord,
+    head: &PeerHead,
+    from: &Bytes,
+    to: Option<&Bytes>,
+) -> Result<(), Refusal> {
+    let (first, end) = quoit_storage::layout::vnode_range(record.vnodes, head.vnode);
+    let inside = *from >= first && end.as_ref().is_none_or(|end| to.is_some_and(|to| to <= end));
+    let forwards = to.is_none_or(|to| from <= to);
+    if inside && forwards { Ok(()) } else { Err(Refusal::Invalid) }
 }
 
 fn admit_rows(

@@ -14,10 +14,11 @@ use quoit_storage::engine::Direction;
 use quoit_storage::journal::LeafChanges;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    CallFence, ChangeSearch, Cleaned, CleanupPosition, Collectible, Distrust, DueKeys, DueSearch,
-    FallbackWrite, FlagChange, FlagState, Hint, Hints, LabelSearch, Mislabelled, Mutation,
-    MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range, ReadResult, Reconciliation,
-    Root, RootsCompared, Row, Saving, ScrubStep, Scrubbed, StoreFigures, Survey, Unwanted,
+    CallFence, ChangeSearch, Cleaned, CleanupPosition, Collectible, DeadRun, DeadRunSearch,
+    Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange, FlagState, Hint, Hints, LabelSearch,
+    Mislabelled, Mutation, MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range,
+    ReadResult, Reconciliation, Root, RootsCompared, Row, Saving, ScrubStep, Scrubbed,
+    StoreFigures, Survey, Unwanted,
 };
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
@@ -79,6 +80,8 @@ pub enum StorageRequest {
         /// See [`PageRange::folders`](quoit_storage::store::PageRange::folders).
         folders: Option<Box<(usize, Bytes)>>,
     },
+    /// Find the dead rows at the beginning of a range, in a table with this N. Answered by [`StorageAnswer::DeadRun`].
+    DeadRun(Box<DeadRunSearch>, Placement),
     /// Read rows of a local index. Answered by [`StorageAnswer::IndexRows`].
     IndexRows {
         /// The table of the items.
@@ -410,6 +413,8 @@ pub enum StorageAnswer {
     /// The rows of a page and whether more may follow; `None` if rows may be missing, because a part of the range is
     /// damaged or distrusted here. The second field is the floor of the virtual node when the read began.
     Page(Option<(Vec<PageRow>, bool)>, HybridTime),
+    /// A run of dead rows; `None` if rows may be missing, as in a page.
+    DeadRun(Option<DeadRun>),
     /// The rows of a local index and whether more may follow; `None` if rows may be missing, as in a page.
     IndexRows(Option<(Vec<WireIndexRow>, bool)>),
     /// Ascending runs of trusted virtual nodes without keys.
@@ -509,9 +514,10 @@ impl StorageRequest {
             Self::Read { .. } | Self::ReadFlag(..) | Self::Figures | Self::Durable => {
                 Some(ReadClass::Foreground)
             }
-            Self::Page { .. } | Self::IndexRows { .. } | Self::EmptyVnodes { .. } => {
-                Some(ReadClass::Bulk)
-            }
+            Self::Page { .. }
+            | Self::DeadRun(..)
+            | Self::IndexRows { .. }
+            | Self::EmptyVnodes { .. } => Some(ReadClass::Bulk),
             Self::Gather { .. } | Self::ReadStandIns { .. } | Self::NextHints { .. } => {
                 Some(ReadClass::Handoff)
             }

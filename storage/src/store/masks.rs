@@ -7,6 +7,7 @@
 use quoit_ring::{TableId, VnodeCount, VnodeIndex};
 
 use super::batch::Batch;
+use super::dead_runs::DeadRuns;
 use super::record::masks_record;
 use super::{CommitError, Unwanted, Writer};
 use crate::digest::Digests;
@@ -101,7 +102,9 @@ impl Writer {
             Err(error) => return Err(self.poison(&error)),
         };
         let count = self.options.vnodes;
+        let dead_runs = DeadRuns::before_removal(&self.shared.dead_runs);
         self.engine.mask(maskings.iter().map(|it| it.mask(count)).collect(), last);
+        drop(dead_runs);
         for masking in &maskings {
             if masking.vnodes.is_empty() {
                 let held = self.digests.tables().get(&masking.table);

@@ -78,6 +78,7 @@ pub fn open(
         flushed: Mutex::new(None),
         stand_in_bytes: AtomicU64::new(0),
         coordinators_max: AtomicUsize::new(0),
+        dead_runs: Mutex::default(),
         underived: Mutex::new(found.must_derive.then_some(Underived::ALL)),
     });
     if options.durability == super::Durability::Group {

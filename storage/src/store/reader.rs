@@ -461,7 +461,12 @@ fn gather(
 
 /// Opens the envelope under a key, and decides whether its set can be trusted. That depends on the `placement` of its table.
 /// The key's label serves only if that is unknown, because it may be a former placement.
-fn open(key: &StoredKey, sealed: &Bytes, trust: &Trust, placement: Option<Placement>) -> Found {
+pub(super) fn open(
+    key: &StoredKey,
+    sealed: &Bytes,
+    trust: &Trust,
+    placement: Option<Placement>,
+) -> Found {
     match Stored::open(key.bytes(), sealed) {
         Ok(Stored { standing, set })
             if !standing.incomplete

@@ -12,6 +12,7 @@ use quoit_ring::{HybridTime, NodeId, Placement, TableId, VnodeIndex};
 
 use super::batch::Batch;
 use super::calls::CallMemory;
+use super::dead_runs::DeadRuns;
 use super::distrust::PlacementSet;
 use super::due::Fronts;
 use super::freeze::Freezes;
@@ -419,9 +420,12 @@ impl Writer {
             key: entry.key.bytes().clone(),
             value: entry.value.clone(),
         });
-        if let Err(error) =
-            self.engine.insert(changes.chain(batch.unlogged.drain(..)).collect(), last)
-        {
+        let changes: Vec<_> = changes.chain(batch.unlogged.drain(..)).collect();
+        let dead_runs =
+            DeadRuns::before_change(&self.shared.dead_runs, changes.iter().map(|it| &it.key));
+        let inserted = self.engine.insert(changes, last);
+        drop(dead_runs);
+        if let Err(error) = inserted {
             return Err(self.poison(&error));
         }
         #[cfg(test)]

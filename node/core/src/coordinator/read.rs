@@ -334,6 +334,7 @@ impl ReadOperation {
             | ReplicaAnswer::Page(..)
             | ReplicaAnswer::Rows(_)
             | ReplicaAnswer::Recalled(_)
+            | ReplicaAnswer::DeadRun(_)
             | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
         }
     }

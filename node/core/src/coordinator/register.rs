@@ -404,6 +404,7 @@ impl RegisterOperation {
                 | ReplicaAnswer::Page(..)
                 | ReplicaAnswer::Rows(_)
                 | ReplicaAnswer::Recalled(_)
+                | ReplicaAnswer::DeadRun(_)
                 | ReplicaAnswer::EmptyVnodes(_),
             ) => Progress::Continue,
         }

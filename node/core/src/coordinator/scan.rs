@@ -11,7 +11,8 @@
 //! **Deleted items** are rows of the replicas' pages, because replicas may differ in them, but not items of the
 //! answer. So the client's limit says little about how many rows are necessary where most items are deleted, as in
 //! a queue. The range is read in **stretches**: the first one has as many rows as the client wants items, and
-//! while a stretch holds no item, the next one has several times as many rows.
+//! while a stretch holds no item, the next one has several times as many rows. A long run of dead rows is passed without
+//! them (see `dead_runs`).
 //!
 //! **`register` tables** have no read repair. A key in which the replicas differ is read separately (see `registers`).
 //!
@@ -21,6 +22,7 @@
 //! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
 
 mod asking;
+mod dead_runs;
 mod direction;
 mod folders;
 mod merging;
@@ -36,6 +38,7 @@ use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId, WallTime};
 use quoit_storage::engine::Direction;
 use quoit_storage::layout::StoredKey;
 
+use self::dead_runs::Passing;
 use self::merging::{MergedRow, Merging, Unmerged};
 use self::registers::KeyReads;
 use super::floors::Floors;
@@ -85,6 +88,8 @@ pub(crate) struct ScanOperation {
     stretch_began: u16,
     /// Maximum number of rows of each replica's page in the current stretch.
     stretch_rows: u32,
+    /// `Some` if the current round asks for runs of dead rows, and not for pages.
+    passing: Option<Passing>,
     /// After this time the client gets its answer, even without an item. It can then go on with a new deadline.
     stretches_end: Instant,
     /// The row and the replica of each write-back; `None` once the replica has answered. The slot of the request is the
@@ -140,6 +145,7 @@ impl ScanOperation {
         let mut scan = Self {
             stretch_began: 0,
             stretch_rows: parts.limit,
+            passing: None,
             stretches_end: now.plus_ms(parts.deadline.ms_since(now) / 2),
             parts,
             wake_at,
@@ -179,11 +185,11 @@ impl ScanOperation {
         if self.repetition != Repetition::No {
             return Progress::Continue;
         }
+        let is_of_round = slot / ROUND_SLOTS == self.round
+            && self.parts.tally.node(usize::from(slot % ROUND_SLOTS)) == Some(from);
         match answer {
-            ReplicaAnswer::Page(page, floor)
-                if slot / ROUND_SLOTS == self.round
-                    && self.parts.tally.node(usize::from(slot % ROUND_SLOTS)) == Some(from) =>
-            {
+            ReplicaAnswer::DeadRun(run) if is_of_round => self.on_run(from, run, turn),
+            ReplicaAnswer::Page(page, floor) if is_of_round && self.passing.is_none() => {
                 self.floors.note(from, floor);
                 self.on_page(from, page, turn)
             }
@@ -194,6 +200,7 @@ impl ScanOperation {
             ReplicaAnswer::Read(..)
             | ReplicaAnswer::Merge(_)
             | ReplicaAnswer::Page(..)
+            | ReplicaAnswer::DeadRun(_)
             | ReplicaAnswer::Rows(_)
             | ReplicaAnswer::Recalled(_)
             | ReplicaAnswer::EmptyVnodes(_) => Progress::Continue,
@@ -263,7 +270,10 @@ impl ScanOperation {
         let tally = &self.parts.tally;
         if !self.writing_back {
             if tally.is_reached() {
-                return self.merge(turn);
+                return match self.passing.take() {
+                    Some(passing) => self.pass(passing, turn),
+                    None => self.merge(turn),
+                };
             }
             return if tally.can_be_reached() && tally.has_waiting() {
                 Progress::Continue
@@ -409,6 +419,11 @@ impl ScanOperation {
         {
             return self.stretch(after, turn);
         }
+        self.reply(items, after, turn)
+    }
+
+    /// Ends the scan with a page. The range goes on after the key with the bytes `after`.
+    fn reply(&self, items: Vec<Item>, after: Option<Bytes>, turn: &mut Turn<'_>) -> Progress {
         let after = after.and_then(|after| StoredKey::from_bytes(after).ok());
         let after = after.map(|key| client_key(&key));
         let mut page = Page { time: HybridTime::ZERO, items, after };
@@ -424,18 +439,24 @@ impl ScanOperation {
         Progress::Done
     }
 
-    /// Whether time and slots are left for one more stretch.
+    /// Whether time and slots are left for one more run of dead rows, and a stretch after it.
     fn may_stretch(&self, turn: &Turn<'_>) -> bool {
         turn.instant() < self.stretches_end
-            && self.round + STRETCH_ROUNDS_MAX < ROUNDS_MAX
+            && self.round + 1 + STRETCH_ROUNDS_MAX < ROUNDS_MAX
             && self.write_backs.len() < WRITE_BACKS_BEFORE_STRETCH_MAX
     }
 
     /// Begins the next stretch, because the last one contained no item.
     fn stretch(&mut self, after: &Bytes, turn: &mut Turn<'_>) -> Progress {
         self.parts.continue_after(after);
+        self.passing = self.first_passing(turn);
         let rows_max = u32::try_from(PAGE_ROWS_MAX).expect("a small number");
         self.stretch_rows = self.stretch_rows.saturating_mul(STRETCH_GROWTH).min(rows_max);
+        self.begin_stretch(turn)
+    }
+
+    /// Asks for the rows, or for the runs of dead rows, with which the rest of the range begins.
+    fn begin_stretch(&mut self, turn: &mut Turn<'_>) -> Progress {
         self.stretch_began = self.round + 1;
         self.wants_all_values = false;
         self.wake_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.parts.tally));

@@ -345,6 +345,7 @@ impl WriteOperation {
             | ReplicaAnswer::Page(..)
             | ReplicaAnswer::Rows(_)
             | ReplicaAnswer::Recalled(_)
+            | ReplicaAnswer::DeadRun(_)
             | ReplicaAnswer::EmptyVnodes(_) => {
                 return Progress::Continue;
             }

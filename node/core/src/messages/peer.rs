@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use super::calls::{
     AskFences, AskedCall, FenceCursor, FenceReport, KnownCall, Recalled, Recollection,
 };
+pub use super::dead_runs::{DeadRunAnswer, PeerDeadRun, WireRun};
 pub use super::spans::{EmptyVnodesAnswer, PeerEmptyVnodes};
 pub use crate::cluster::continuity::Life;
 pub use crate::cluster::record::messages::{
@@ -400,6 +401,8 @@ quoit_protocol::messages! {
         FenceReport(Box<FenceReport>) = 199,
         ListChanges(ListChanges) = 202,
         ChangesListed(ChangesListed) = 203,
+        DeadRun(Box<PeerDeadRun>) = 204,
+        DeadRunAnswer(Box<DeadRunAnswer>) = 205,
     }
 }
 
@@ -431,6 +434,8 @@ impl PeerMessage {
             | Self::PageDescending(_)
             | Self::PageAnswer(_)
             | Self::Rows(_)
+            | Self::DeadRun(_)
+            | Self::DeadRunAnswer(_)
             | Self::EmptyVnodes(_)
             | Self::EmptyVnodesAnswer(_)
             | Self::RowsAnswer(_)
@@ -495,6 +500,7 @@ impl PeerMessage {
             Self::Merge(merge) => merge.head.trace,
             Self::Page(page) | Self::PageDescending(PeerPageDescending(page)) => page.head.trace,
             Self::Rows(rows) => rows.head.trace,
+            Self::DeadRun(asked) => asked.head.trace,
             Self::Forward(forward) => forward.write.head.trace,
             Self::PromiseKey(promise) => promise.head.trace,
             Self::AcceptKey(accept) => accept.head.trace,
@@ -515,6 +521,7 @@ impl PeerMessage {
                 | Self::MergeAnswer(_)
                 | Self::PageAnswer(_)
                 | Self::RowsAnswer(_)
+                | Self::DeadRunAnswer(_)
                 | Self::EmptyVnodesAnswer(_)
                 | Self::FlagAnswer(_)
                 | Self::Forwarded(_)

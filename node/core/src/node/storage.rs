@@ -168,6 +168,7 @@ impl NodeCore {
             | StorageAnswer::Found(_)
             | StorageAnswer::Page(..)
             | StorageAnswer::IndexRows(_)
+            | StorageAnswer::DeadRun(_)
             | StorageAnswer::EmptyVnodes(_)
             | StorageAnswer::Prepared(_)
             | StorageAnswer::Promised(..)

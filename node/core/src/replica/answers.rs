@@ -2,12 +2,12 @@
 
 use quoit_ring::HybridTime;
 use quoit_storage::codec;
-use quoit_storage::store::{Found, MutationOutcome, PageRow, Promised, ReadResult};
+use quoit_storage::store::{DeadRun, Found, MutationOutcome, PageRow, Promised, ReadResult};
 
 use super::ReplicaAnswer;
 use crate::event::StorageAnswer;
 use crate::messages::parts::SET_BYTES_MAX;
-use crate::messages::peer::{Recalled, Refusal, WireRow, WireSet, wire_values};
+use crate::messages::peer::{Recalled, Refusal, WireRow, WireRun, WireSet, wire_values};
 
 /// Turns the storage worker's answer into the replica's. `None` if the answer does not belong to a
 /// [`ReplicaRequest`](super::ReplicaRequest).
@@ -28,6 +28,10 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
             rows.iter_mut().for_each(|row| cut(&mut row.read));
             let rows = rows.into_iter().map(wire_row).collect();
             ReplicaAnswer::Page(Ok((rows, more)), floor)
+        }
+        StorageAnswer::DeadRun(run) => {
+            let run = run.map(|DeadRun { last, rows, digest }| WireRun { last, rows, digest });
+            ReplicaAnswer::DeadRun(run.ok_or(Refusal::Unreadable))
         }
         StorageAnswer::IndexRows(rows) => ReplicaAnswer::Rows(rows.ok_or(Refusal::Unreadable)),
         StorageAnswer::EmptyVnodes(empty) => ReplicaAnswer::EmptyVnodes(Ok(empty)),
@@ -139,6 +143,7 @@ pub(crate) fn abridge(answer: &mut ReplicaAnswer, saved_bytes_min: usize) {
         }
         ReplicaAnswer::Page(Err(_), _)
         | ReplicaAnswer::Merge(_)
+        | ReplicaAnswer::DeadRun(_)
         | ReplicaAnswer::Rows(_)
         | ReplicaAnswer::EmptyVnodes(_) => {}
     }

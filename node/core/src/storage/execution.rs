@@ -105,6 +105,9 @@ impl StorageRequest {
                     bytes_max: ROWS_BYTES_MAX,
                 }))
             }
+            Self::DeadRun(search, placement) => {
+                StorageAnswer::DeadRun(reader.for_placement(placement).dead_run(&search))
+            }
             Self::EmptyVnodes { table, placement, vnodes } => {
                 StorageAnswer::EmptyVnodes(reader.empty_vnodes(table, placement, vnodes))
             }
@@ -355,6 +358,7 @@ impl StorageRequest {
             other @ (Self::Read { .. }
             | Self::Page { .. }
             | Self::IndexRows { .. }
+            | Self::DeadRun(..)
             | Self::EmptyVnodes { .. }
             | Self::Survey { .. }
             | Self::Reconcile { .. }

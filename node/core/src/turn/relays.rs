@@ -159,6 +159,7 @@ impl RelayedRequest {
             ReplicaRequest::Read(_)
             | ReplicaRequest::Page(..)
             | ReplicaRequest::Rows(_)
+            | ReplicaRequest::DeadRun(_)
             | ReplicaRequest::EmptyVnodes(_)
             | ReplicaRequest::Promise(_) => None,
         }

@@ -1,5 +1,6 @@
 //! Scans and exports: pages merged from replicas that differ.
 
+mod dead_rows;
 mod directions;
 
 use bytes::Bytes;

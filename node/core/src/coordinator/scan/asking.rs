@@ -46,18 +46,24 @@ impl ScanOperation {
 
     fn ask(&mut self, node: NodeId, detail: Detail, turn: &mut Turn<'_>) {
         let slot = self.parts.tally.slot(node).expect("the order is of the list's nodes");
-        let page = PeerPage {
-            head: self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline),
-            from: self.parts.from.clone(),
-            to: self.parts.to.clone(),
-            rows_max: self.stretch_rows,
-            detail,
-            takes_floor: true,
-            folders: self.parts.folders.clone(),
+        let head = self.parts.routing.head(turn.time(), turn.instant(), self.parts.deadline);
+        let request = match &self.passing {
+            Some(passing) => passing.request(head, self),
+            None => {
+                let page = PeerPage {
+                    head,
+                    from: self.parts.from.clone(),
+                    to: self.parts.to.clone(),
+                    rows_max: self.stretch_rows,
+                    detail,
+                    takes_floor: true,
+                    folders: self.parts.folders.clone(),
+                };
+                ReplicaRequest::Page(page, self.parts.direction)
+            }
         };
         self.parts.tally.ask(node);
         let slot = self.round * ROUND_SLOTS + u16::try_from(slot).expect("N has 8 bits");
-        let page = ReplicaRequest::Page(page, self.parts.direction);
-        turn.ask(node, self.parts.id.request(slot), page);
+        turn.ask(node, self.parts.id.request(slot), request);
     }
 }

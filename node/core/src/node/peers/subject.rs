@@ -43,6 +43,7 @@ impl Subject {
             }
             M::Rows(it) => Self::Request(ReplicaRequest::Rows(*it)),
             M::EmptyVnodes(it) => Self::Request(ReplicaRequest::EmptyVnodes(it)),
+            M::DeadRun(it) => Self::Request(ReplicaRequest::DeadRun(it)),
             M::PromiseKey(it) => Self::Request(ReplicaRequest::Promise(it)),
             M::AcceptKey(it) => Self::Request(ReplicaRequest::Accept(it)),
             M::ReadAnswer(it) => {
@@ -55,6 +56,7 @@ impl Subject {
             }
             M::RowsAnswer(it) => Self::Answer(it.time, ReplicaAnswer::Rows(it.rows)),
             M::EmptyVnodesAnswer(it) => Self::Answer(it.time, ReplicaAnswer::EmptyVnodes(it.empty)),
+            M::DeadRunAnswer(it) => Self::Answer(it.time, ReplicaAnswer::DeadRun(it.run)),
             M::Forward(it) => Self::Forward(KeyMessage::Write(it.write)),
             M::ForwardChange(it) => Self::Forward(KeyMessage::Change(it.change)),
             M::ForwardEdit(it) => Self::Forward(KeyMessage::Edit(Box::new(it.edit))),
