@@ -152,12 +152,30 @@ impl Describe for ChangeKey {
 /// Identifies a change, so that it takes effect once, however often it is sent. As text, it has 48 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChangeId {
-    /// Random bits.
+    /// Random bits, apart from the mark of [`ChangeId::blind`].
     pub write: WriteId,
     /// Hybrid time of the client before it sent the change for the first time. A node makes the change only if the
     /// key's list of changes goes back to this time and does not contain the change. Otherwise the change may have been
     /// made already.
     pub begun: HybridTime,
+}
+
+/// The first 40 bits of the id of a plain write. Nodes of the previous release take them for random ones, and ask for promises.
+const BLIND_MARK: u64 = 0xb1_1d0f_f1d5;
+
+impl ChangeId {
+    /// The id of a plain write, with this [window](ChangeId::blind_ms). It keeps 72 of the random bits.
+    pub fn blind(WriteId(high, low): WriteId, begun: HybridTime, window_ms: u16) -> Self {
+        let high = BLIND_MARK << 24 | u64::from(window_ms) << 8 | high & 0xff;
+        Self { write: WriteId(high, low), begun }
+    }
+
+    /// For a plain write: its first attempt may skip the promises under a ballot up to this time after `begun`. The client gives each
+    /// repetition a later time.
+    pub fn blind_ms(self) -> Option<u16> {
+        let WriteId(high, _) = self.write;
+        (high >> 24 == BLIND_MARK).then_some((high >> 8) as u16)
+    }
 }
 
 impl fmt::Display for ChangeId {

@@ -26,7 +26,11 @@ impl Session {
         // From every response, also from late ones: the next write must be later than all that was seen.
         let has_time = self.observe_time(now, id, &response);
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
-        peer.on_answer(now);
+        peer.vigil.on_response();
+        // A node that tells its time may still answer no operation.
+        if peer.time_request != Some(request) {
+            peer.on_answer(now);
+        }
         match (peer.state, id) {
             (LinkState::Greeting { request: hello, .. }, _) if hello == request => {
                 self.on_greeting(now, link, response, effects);
@@ -48,6 +52,7 @@ impl Session {
             }
             (LinkState::Up { .. }, PeerId::Node(_)) if peer.time_request == Some(request) => {
                 peer.time_request = None;
+                peer.vigil.on_echo(now);
             }
             (LinkState::Up { .. }, PeerId::Node(_)) => {
                 // A response to a forgotten attempt is ignored.
@@ -123,7 +128,7 @@ impl Session {
         response: ClientResponse,
         effects: &mut Vec<Effect>,
     ) {
-        let Attempt { operation: id, node, link, is_counted, .. } = self.attempts[&request];
+        let Attempt { operation: id, node, link, is_counted, sent, .. } = self.attempts[&request];
         let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
         let is_for_keys = pending.routing.is_some() && is_counted;
         let Request { message: asked, only_node, .. } = &pending.operation.request;
@@ -154,7 +159,7 @@ impl Session {
             }
             ClientResponse::Written(written) => Ok(Answer::Written(written)),
             ClientResponse::Changed(changed) => check::verify_changed(&changed, asked, routing())
-                .map(|()| match pending.is_reformed_write {
+                .map(|()| match pending.reform.is_some() {
                     true => Answer::Written((*changed).into()),
                     false => Answer::Changed(changed),
                 }),
@@ -195,6 +200,7 @@ impl Session {
                 if let Some(peer) = self.peers.node_mut(node).filter(|_| is_for_keys) {
                     peer.window.on_served(peer.in_flight);
                 }
+                self.note_write_time(id, now.since_us(sent));
                 self.complete(id, Some(node), Ok(answer), effects);
             }
             Err(AnswerFault::Damaged) => {

@@ -82,18 +82,18 @@ impl Session {
         }
         (pending.phase, pending.time_asked_at) = (Phase::WaitingForTime, Some(since));
         let others: Vec<NodeId> = others.into_iter().map(|(node, _)| node).collect();
-        others.into_iter().for_each(|node| self.ask_time(node, effects));
+        others.into_iter().for_each(|node| self.ask_time(now, node, effects));
         self.waiting_for_time.insert(id);
         self.set_operation_timer(id, until);
         true
     }
 
     /// Asks a node for its time, unless such a question is unanswered.
-    fn ask_time(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
+    pub(crate) fn ask_time(&mut self, now: Instant, node: NodeId, effects: &mut Vec<Effect>) {
         let request = self.next_request();
         let peer = self.peers.node_mut(node).expect("the node is connected");
         if let (Some(link), None) = (peer.up(), peer.time_request) {
-            peer.time_request = Some(request);
+            (peer.time_request, peer.vigil.asked_at) = (Some(request), now);
             effects.push(Effect::Send { link, request, message: AskTime {}.into() });
         }
     }

@@ -223,7 +223,8 @@ impl Session {
         if !self.is_within(pending, node, record) {
             return None;
         }
-        let is_avoided = now < peer.avoid_until || pending.suspects(now, node);
+        let is_avoided =
+            now < peer.avoid_until || peer.vigil.is_unresponsive || pending.suspects(now, node);
         let avoided = if is_avoided { AVOIDED } else { 0 };
         let tried = if pending.tried.contains(&node) { TRIED } else { 0 };
         let penalty = avoided + tried;

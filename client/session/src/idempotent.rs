@@ -1,32 +1,87 @@
-//! Idempotent writes in `register` tables. They are sent as changes without a condition, which take effect once, and never
-//! after their answer. A plain write that went to two nodes could replace later writes.
+//! Writes in `register` tables. They are sent as changes without a condition, which take effect once, and never after their answer.
+//! So the session can repeat a write whose node has died. A write without an id that went to two nodes could replace later writes.
+//!
+//! The first attempt of a plain write still takes one round trip, because it [may be blind](ChangeId::blind_ms). A blind attempt does not
+//! look for repetitions, so all of these must have later ballots. They carry a time after its window. They also wait until the window
+//! has passed: otherwise they would drive hybrid time ever further ahead of the clocks.
 
 use quoit_protocol::ClientRequest;
-use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
-use quoit_ring::{ClusterRecord, ConflictPolicy};
+use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
+use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 
-use crate::{OperationId, Session};
+use crate::pending::{Pending, Phase};
+use crate::{Instant, OperationId, Session};
+
+/// Shortest and longest window of a blind attempt. In between, it is twice the usual time of a write: a request that waits in
+/// queues beyond its window takes a second round trip, which would lengthen the queues.
+const BLIND_MS_MIN: u16 = 250;
+const BLIND_MS_MAX: u16 = 2_000;
+/// Each write moves the usual time by one part in this number.
+const SMOOTHING_DIVISOR: u64 = 8;
+
+/// The kind of write that a change stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reform {
+    Plain,
+    /// The caller has marked the write as idempotent.
+    Idempotent,
+}
 
 impl Session {
-    /// Turns an idempotent write in a `register` table into a change. Other operations stay as they are.
-    pub(crate) fn reform_idempotent_write(&mut self, id: OperationId, record: &ClusterRecord) {
+    /// Turns a write in a `register` table into a change. Other operations stay as they are.
+    pub(crate) fn reform_write(&mut self, id: OperationId, record: &ClusterRecord) {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        let Some(table) = pending.operation.request.table().and_then(|it| record.table_by_id(it))
-        else {
+        let ClientRequest::Write(write) = &pending.operation.request.message else { return };
+        let table = record.table_by_id(write.head.table);
+        let Some(table) = table.filter(|it| it.options.policy == ConflictPolicy::Register) else {
             return;
         };
-        if table.options.policy != ConflictPolicy::Register {
-            return;
-        }
-        let ClientRequest::Write(write) = &pending.operation.request.message else { return };
-        if write.write_id.is_none() {
-            return;
-        }
+        let reform = if write.write_id.is_some() { Reform::Idempotent } else { Reform::Plain };
         let action = match &write.value {
             Some(value) => KeyAction::put_expiring(value.clone(), write.stated_expiry()),
             None => KeyAction::Delete,
         };
         let change = ChangeKey::new(table.id, write.key.clone(), KeyCondition::Any, action, None);
-        (pending.operation.request.message, pending.is_reformed_write) = (change.into(), true);
+        (pending.operation.request.message, pending.reform) = (change.into(), Some(reform));
+    }
+
+    /// The window for the first attempt of a plain write.
+    pub(crate) fn blind_ms(&self) -> u16 {
+        let twice_ms = u16::try_from(2 * self.plain_write_us / 1_000).unwrap_or(u16::MAX);
+        twice_ms.clamp(BLIND_MS_MIN, BLIND_MS_MAX)
+    }
+
+    /// Notes how long the last attempt of an operation has taken that is done.
+    pub(crate) fn note_write_time(&mut self, id: OperationId, took_us: u64) {
+        if self.operations[&id].reform == Some(Reform::Plain) {
+            self.plain_write_us =
+                (self.plain_write_us * (SMOOTHING_DIVISOR - 1) + took_us) / SMOOTHING_DIVISOR;
+        }
+    }
+
+    /// Whether an operation is the repetition of a plain write whose window has not passed. If so, it is dispatched again then.
+    pub(crate) fn waits_for_blind_attempt(&mut self, now: Instant, id: OperationId) -> bool {
+        let pending = self.operations.get_mut(&id).expect("the operation is under way");
+        let window_ms = pending.repeated_id().and_then(ChangeId::blind_ms).unwrap_or(0);
+        let until = pending.id_chosen_at.plus_us(u64::from(window_ms) * 1_000);
+        if now >= until || self.time >= pending.least_time() {
+            return false;
+        }
+        pending.phase = Phase::BackingOff { wants_record: false };
+        self.set_operation_timer(id, until);
+        true
+    }
+}
+
+impl Pending {
+    /// The id of a change that an earlier attempt may have made.
+    pub(crate) fn repeated_id(&self) -> Option<ChangeId> {
+        self.change_id.filter(|_| self.uncertain > 0)
+    }
+
+    /// The time that the ballots of the next attempt must exceed.
+    pub(crate) fn least_time(&self) -> HybridTime {
+        let window_ms = self.repeated_id().and_then(ChangeId::blind_ms).unwrap_or(0);
+        self.change_id.map_or(HybridTime::ZERO, |id| id.begun.plus_ms(window_ms.into()))
     }
 }

@@ -12,7 +12,7 @@
 //! - Each operation completes exactly once, at its deadline at the latest.
 //! - A write that may have been done is never reported as not done. It is sent again only if it is marked
 //!   idempotent, or is a change or a transaction in `register` tables, which nodes recognise by its id. In such a
-//!   table, idempotent writes are sent as changes.
+//!   table, all writes are sent as changes.
 //! - A value is returned only if it matches the checksum that its writer computed.
 //! - A node that refuses requests for overload gets only as many at once as it answers. Further operations wait in
 //!   the session, oldest first, for up to a tenth of their time (idempotent writes: until their deadline).
@@ -38,6 +38,7 @@ mod throttling;
 mod trail;
 mod transaction;
 mod unanswered;
+mod vigil;
 mod window;
 
 pub use datacenter::DatacenterError;

@@ -13,7 +13,7 @@ use crate::{Effect, Instant, LinkFailure, LinkId, Session};
 
 impl Session {
     /// Sends a hello over a new connection.
-    pub(crate) fn on_opened(&mut self, link: LinkId, effects: &mut Vec<Effect>) {
+    pub(crate) fn on_opened(&mut self, now: Instant, link: LinkId, effects: &mut Vec<Effect>) {
         let Some(id) = self.peers.of_link(link) else {
             return; // Closed in the meantime.
         };
@@ -21,6 +21,7 @@ impl Session {
         let peer = self.peers.get_mut(id).expect("a link's peer is known");
         assert_eq!(peer.state, LinkState::Opening { link }, "a connection opens once");
         peer.state = LinkState::Greeting { link, request };
+        peer.vigil.asked_at = now;
         let hello = hello(self.configuration.cluster, &self.configuration.client);
         effects.push(Effect::Send { link, request, message: hello.into() });
     }
@@ -72,6 +73,9 @@ impl Session {
         self.check_record(&record).map_err(LinkFailure::Refused)?;
         let id = self.peers.of_link(link).expect("a greeted link is known");
         let node = welcome.node;
+        let mut vigil =
+            std::mem::take(&mut self.peers.get_mut(id).expect("a link's peer is known").vigil);
+        vigil.on_echo(now);
         self.adopt(now, record.into_record(), effects);
         // The node's record may be newer, and have the expected node elsewhere or not at all. Then the connection was
         // just closed.
@@ -98,6 +102,7 @@ impl Session {
         let peer = self.peers.node_mut(node).expect("it was looked up above");
         peer.state = LinkState::Up { link };
         peer.version = welcome.version;
+        peer.vigil = vigil;
         peer.failures = 0;
         peer.problem = None;
         peer.avoid_until = Instant(0);

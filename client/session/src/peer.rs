@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use quoit_protocol::PROTOCOL_VERSION_MIN;
 use quoit_ring::NodeId;
 
+use crate::vigil::Vigil;
 use crate::window::Window;
 use crate::{Instant, LinkFailure, LinkId};
 
@@ -71,10 +72,11 @@ pub(crate) struct Peer {
     timeouts: u32,
     pub(crate) in_flight: u32,
     /// Since when the session waits for the node's next answer, while requests are in flight.
-    waits_since: Instant,
+    pub(crate) waits_since: Instant,
     /// The longest of the recent waits.
     longest_wait_us: u64,
     pub(crate) window: Window,
+    pub(crate) vigil: Vigil,
     /// Number of the unanswered request by which the session itself asks for the record, if there is one.
     pub(crate) record_request: Option<u64>,
     /// Number of the unanswered request for the node's hybrid time, if there is one.
@@ -100,6 +102,7 @@ impl Peer {
             waits_since: Instant(0),
             longest_wait_us: 0,
             window: Window::default(),
+            vigil: Vigil::default(),
             record_request: None,
             time_request: None,
             time_told_at: None,
@@ -198,6 +201,7 @@ impl Peer {
         self.time_request = None;
         self.in_flight = 0;
         self.window.reset();
+        self.vigil = Vigil::default();
     }
 }
 

@@ -4,6 +4,7 @@ use quoit_protocol::change::ChangeId;
 use quoit_protocol::{Failure, Stage, WriteId};
 use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
+use crate::idempotent::Reform;
 use crate::throttling::LineId;
 use crate::{Instant, LinkId, Operation, OperationId, Trail};
 
@@ -83,8 +84,10 @@ pub(crate) struct Pending {
     pub(crate) accepted_time: Option<HybridTime>,
     /// Since when a change waits in [`Phase::WaitingForTime`].
     pub(crate) time_asked_at: Option<Instant>,
-    /// Whether the change stands for the caller's idempotent write (see [`crate::idempotent`]).
-    pub(crate) is_reformed_write: bool,
+    /// `Some` if the change stands for the caller's write (see [`crate::idempotent`]).
+    pub(crate) reform: Option<Reform>,
+    /// When the session has chosen `change_id`.
+    pub(crate) id_chosen_at: Instant,
     /// Whether a node has answered that nobody can find out any more if the change was made.
     pub(crate) is_forgotten: bool,
     /// Request numbers of the attempts that are not answered yet.
@@ -108,8 +111,8 @@ pub(crate) struct Pending {
     pub(crate) acknowledged: u8,
     pub(crate) required: u8,
     pub(crate) failure: Option<Box<Failure>>,
-    /// Whether a node has refused the operation because it cannot serve it yet: the node has just started, or has not
-    /// received a new table yet.
+    /// Whether a node has refused the operation because it cannot serve it yet: the node has just started, has not
+    /// received a new table yet, or needs a later beginning of the change.
     pub(crate) is_early: bool,
     /// Number of attempts that were refused for a quota. They count only for a limit of attempts that the caller has set.
     pub(crate) throttled_attempts: u32,
@@ -136,7 +139,8 @@ impl Pending {
             change_id,
             accepted_time: None,
             time_asked_at: None,
-            is_reformed_write: false,
+            reform: None,
+            id_chosen_at: now,
             is_forgotten: false,
             open: Vec::new(),
             tried: Vec::new(),
@@ -184,7 +188,13 @@ impl Pending {
     /// Whether this is a write that may be sent twice: an idempotent write, a change of a `register` table's key, or
     /// the creation of a table. Its caller would send it again anyway, so the session waits and repeats for longer.
     fn is_repeatable_write(&self) -> bool {
-        self.operation.request.is_write() && self.operation.request.is_repeatable()
+        self.operation.request.is_write() && self.is_repeatable()
+    }
+
+    /// Whether the operation is sent again until its deadline. A plain write is repeated only to learn its outcome.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.operation.request.is_repeatable()
+            && (self.reform != Some(Reform::Plain) || self.uncertain > 0)
     }
 
     /// Until when the operation may wait for overloaded nodes.

@@ -7,10 +7,9 @@
 use quoit_protocol::{ClientRequest, Failure, FailureCode, PROTOCOL_VERSION_MIN};
 use quoit_ring::{HybridTime, NodeId};
 
-use crate::pending::{Attempt, Phase};
+use crate::pending::{Attempt, Pending, Phase};
 use crate::{
-    DatacenterError, Effect, Instant, LinkFailure, LinkId, OperationError, OperationId, Request,
-    Session,
+    DatacenterError, Effect, Instant, LinkFailure, LinkId, OperationError, OperationId, Session,
 };
 
 /// First and longest pause before an operation is sent again. The pause doubles with each attempt.
@@ -41,7 +40,11 @@ impl Session {
             // quorums, the order of writes does not depend on the session's time.
             (self.time, self.time_observed_at) = (failure.time, now);
             // Nodes refuse the beginning of a change for the same reason. An earlier one only makes them search further.
-            if let Some(change) = &mut pending.change_id {
+            // A blind attempt may rely on the beginning, unless this refusal clears the only one.
+            let has_other = pending.uncertain > u32::from(!failure.unknown);
+            if let Some(change) =
+                pending.change_id.as_mut().filter(|it| !has_other || it.blind_ms().is_none())
+            {
                 change.begun = change.begun.min(failure.time);
             }
         }
@@ -66,7 +69,7 @@ impl Session {
             pending.required = pending.required.max(failure.required);
             pending.prefer = Some(node);
         }
-        pending.is_early |= failure.code == FailureCode::NotServing;
+        pending.is_early |= matches!(failure.code, FailureCode::NotServing | FailureCode::Conflict);
         // If a node cannot find out any more whether a change was made, it answers with a permanent failure.
         let is_change = pending.operation.request.is_change();
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
@@ -78,7 +81,7 @@ impl Session {
         let again = if in_doubt && !is_change {
             pending.operation.request.is_repeatable() || may_follow
         } else {
-            is_transient(failure.code, &pending.operation.request)
+            is_transient(failure.code, pending)
         };
         // After a conflict, a change needs a later beginning. A caller that has chosen the id must decide on that.
         let is_left_to_caller = failure.code == FailureCode::Conflict
@@ -323,6 +326,17 @@ impl Session {
             .filter(|(_, attempt)| attempt.link == link)
             .map(|(&request, &attempt)| (request, attempt))
             .collect();
+        self.end_attempts(now, lost, &format!("was lost: {what}"), effects);
+    }
+
+    /// Closes attempts that will get no answer, for this reason.
+    pub(crate) fn end_attempts(
+        &mut self,
+        now: Instant,
+        lost: Vec<(u64, Attempt)>,
+        reason: &str,
+        effects: &mut Vec<Effect>,
+    ) {
         for (request, attempt) in lost {
             // An earlier pass may have ended the operation of this attempt.
             if !self.attempts.contains_key(&request) {
@@ -332,8 +346,8 @@ impl Session {
             let id = attempt.operation;
             let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
             // A write stays uncertain: the node may have received it before the connection ended.
-            pending.trail.note(Some(attempt.node), format!("was lost: {what}"));
-            let elsewhere = pending.operation.request.is_repeatable();
+            pending.trail.note(Some(attempt.node), reason);
+            let elsewhere = pending.is_repeatable();
             if !elsewhere || !pending.may_retry_now() {
                 self.stop_retrying(id, effects);
             } else if pending.phase == Phase::InFlight && pending.open.is_empty() {
@@ -352,7 +366,11 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         let Some(attempt) = self.attempts.get(&request).copied() else {
-            return; // The operation has completed in the meantime.
+            // The operation has completed in the meantime, or the session has asked for itself.
+            if let Some(peer) = self.peers.of_link(link).and_then(|id| self.peers.get_mut(id)) {
+                peer.time_request.take_if(|it| *it == request);
+            }
+            return;
         };
         assert_eq!(attempt.link, link, "a request belongs to one connection");
         self.close_attempt(request);
@@ -458,7 +476,8 @@ pub fn own_refusal(code: FailureCode, message: String) -> Failure {
 
 /// Whether another node, or the same node later, may accept a request that was refused with `code`. The request is
 /// certainly not done, or is a change, which takes effect once.
-fn is_transient(code: FailureCode, request: &Request) -> bool {
+fn is_transient(code: FailureCode, pending: &Pending) -> bool {
+    let request = &pending.operation.request;
     if request.only_node.is_some() {
         return false;
     }
@@ -474,7 +493,7 @@ fn is_transient(code: FailureCode, request: &Request) -> bool {
         // Replicas may come back. Only requests that may be done twice wait for that.
         // A change of the tables has used up its time: another attempt would end with an unknown outcome.
         FailureCode::Unavailable => {
-            request.is_repeatable() && !matches!(request.message, ClientRequest::ChangeTables(_))
+            pending.is_repeatable() && !matches!(request.message, ClientRequest::ChangeTables(_))
         }
         FailureCode::Invalid
         | FailureCode::TooManySiblings

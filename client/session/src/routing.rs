@@ -11,6 +11,7 @@ use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
 
 use crate::check;
 use crate::choice::Choice;
+use crate::idempotent::Reform;
 use crate::peer::{Peer, PeerId};
 use crate::pending::{Attempt, Pending, Phase, Routing};
 use crate::{
@@ -31,7 +32,7 @@ impl Session {
             self.wait_for_node(id, effects);
             return;
         };
-        self.reform_idempotent_write(id, &record);
+        self.reform_write(id, &record);
         let table = match self.prepare(now, id, &record) {
             Ok(table) => table,
             Err(error) => {
@@ -39,7 +40,9 @@ impl Session {
                 return;
             }
         };
-        if table.is_some_and(|table| self.waits_for_time(now, id, (&record, table), effects)) {
+        if table.is_some_and(|table| self.waits_for_time(now, id, (&record, table), effects))
+            || self.waits_for_blind_attempt(now, id)
+        {
             return;
         }
         let coordinator = table
@@ -164,6 +167,7 @@ impl Session {
         id: OperationId,
         record: &'a ClusterRecord,
     ) -> Result<Option<&'a Table>, OperationError> {
+        let blind_ms = self.blind_ms();
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         if let ClientRequest::Transact(transact) = &mut pending.operation.request.message {
             transaction::verify_tables(transact, record)?;
@@ -205,17 +209,19 @@ impl Session {
             // Other clients may send the same edit at any moment. A later beginning could lie after one of their attempts.
             let begun = chosen.begun.max(self.time);
             pending.change_id.get_or_insert(ChangeId { begun, ..chosen });
-        } else if request.is_change() {
+        } else if request.is_change() && pending.repeated_id().is_none() {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
-            let repeated = pending.change_id.filter(|_| pending.uncertain > 0);
             let begun = pending.accepted_time.unwrap_or(self.time);
-            let new = || match &request.message {
+            pending.change_id = Some(match &request.message {
                 // Its idempotency id stays, because the routing follows from it.
                 ClientRequest::Transact(transact) => ChangeId { begun, ..transact.change_id() },
+                _ if pending.reform == Some(Reform::Plain) => {
+                    ChangeId::blind(self.random.write_id(), begun, blind_ms)
+                }
                 _ => ChangeId { write: self.random.write_id(), begun },
-            };
-            pending.change_id = Some(repeated.unwrap_or_else(new));
+            });
+            pending.id_chosen_at = now;
         }
         if is_separate {
             self.confine(now, id, record, table)?;
@@ -234,8 +240,7 @@ impl Session {
     ) {
         let request = self.next_request();
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
-        let time = pending.accepted_time.unwrap_or(self.time);
-        let time = pending.change_id.map_or(time, |change| time.max(change.begun));
+        let time = pending.accepted_time.unwrap_or(self.time).max(pending.least_time());
         let mut message = message(now, pending, record, time);
         if let ClientRequest::Write(Write { head, .. }) = &mut message
             && pending.operation.retry.throttling == Throttling::Exempt
@@ -265,6 +270,7 @@ impl Session {
         self.attempts.insert(request, attempt);
         if is_counted {
             self.peers.node_mut(node).expect("a chosen node is known").on_sent(now);
+            self.keep_vigil(now);
         }
         effects.push(Effect::Send { link, request, message });
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quoit_protocol::{ClientRequest, ClientResponse, Limits};
 use quoit_ring::{ClusterId, ClusterRecord, Epoch, HybridTime, NodeId, Zone};
 
+use crate::idempotent::Reform;
 use crate::peer::{Peer, PeerId, Peers};
 use crate::pending::{Attempt, Pending, Phase};
 use crate::random::Random;
@@ -93,6 +94,12 @@ pub enum Event {
         /// The message.
         response: ClientResponse,
     },
+    /// Packets have arrived on one of the [`Session::probed_links`] since this was last reported. So its node runs, although a large
+    /// frame may hold up its responses.
+    Heard {
+        /// The connection.
+        link: LinkId,
+    },
     /// The host names of the contact points have resolved to these addresses. The driver keeps resolving them while
     /// [`Session::is_cut_off`].
     Resolved {
@@ -155,6 +162,7 @@ pub(crate) enum Timer {
     Peer(PeerId),
     Operation(OperationId),
     Line(LineId),
+    Vigil,
 }
 
 /// The state of one client: cluster record, connections and operations.
@@ -183,6 +191,10 @@ pub struct Session {
     /// The lines of the tables that exceed their rates.
     pub(crate) lines: BTreeMap<LineId, Line>,
     pub(crate) timers: BTreeSet<(Instant, Timer)>,
+    /// Whether [`Timer::Vigil`] is set.
+    pub(crate) is_vigilant: bool,
+    /// The mean time until the recent plain writes to `register` tables were done.
+    pub(crate) plain_write_us: u64,
 }
 
 impl Session {
@@ -204,6 +216,8 @@ impl Session {
             request_last: 0,
             lines: BTreeMap::new(),
             timers: BTreeSet::new(),
+            is_vigilant: false,
+            plain_write_us: 0,
         };
         session.arm_peers();
         session
@@ -217,7 +231,8 @@ impl Session {
                 self.on_submitted(now, operation, what, effects);
             }
             Event::GivenUp { operation } => self.on_given_up(operation, effects),
-            Event::Opened { link } => self.on_opened(link, effects),
+            Event::Opened { link } => self.on_opened(now, link, effects),
+            Event::Heard { link } => self.on_heard(link),
             Event::Lost { link, failure } => self.on_lost(now, link, failure, effects),
             Event::Received { link, request, response } => {
                 self.on_received(now, link, request, response, effects);
@@ -309,6 +324,7 @@ impl Session {
                 Timer::Peer(peer) => self.on_peer_timer(now, peer, effects),
                 Timer::Operation(id) => self.on_operation_timer(now, id, effects),
                 Timer::Line(line) => self.on_line_timer(now, line, effects),
+                Timer::Vigil => self.on_look(now, at, effects),
             }
             let unchanged = self.timers.first() == Some(&(at, timer));
             assert!(!unchanged, "a timer that fired is still set");
@@ -380,7 +396,9 @@ impl Session {
         for request in pending.open {
             self.forget_attempt(request);
         }
-        let (trail, stages, change) = (pending.trail, pending.stages, pending.change_id);
+        // Only this session knows when a plain write may be repeated.
+        let change = pending.change_id.filter(|_| pending.reform != Some(Reform::Plain));
+        let (trail, stages) = (pending.trail, pending.stages);
         let is_forgotten = pending.is_forgotten;
         let transaction = pending.operation.request.transaction_id(change);
         let service = Service { coordinator, trail, stages, change, transaction, is_forgotten };

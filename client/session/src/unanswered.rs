@@ -1,5 +1,5 @@
-//! Attempts that stay without an answer. A node that was killed is silent until its connection times out, which takes
-//! as long as most operations may.
+//! Attempts that stay without an answer, although their node may run: it may be cut off from the others, or its disk may hang. The
+//! module `vigil` finds the nodes that do not run.
 
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
 use quoit_protocol::{ClientRequest, Write};
@@ -53,7 +53,7 @@ impl Session {
             return None;
         };
         let node = self.attempts.get(pending.open.last()?)?.node;
-        let answered_at = self.peers.nodes.get(&node)?.time_told_at?;
+        let answered_at = self.peers.nodes.get(&node)?.waits_since;
         (value.len() > SHARED_STREAM_BODY_BYTES_MAX)
             .then(|| answered_at.plus_us(pending.hedge_after_us()))
     }

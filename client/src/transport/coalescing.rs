@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use quoit_protocol::ClientRequest;
-use quoit_ring::{ClusterRecord, ConflictPolicy};
 use quoit_session::{Instant, LinkId};
 
 /// Minimum number of unanswered requests that a node must have before further ones wait. With fewer, waiting
@@ -78,14 +77,12 @@ impl Coalescing {
 }
 
 /// Whether a request is a plain write to a `register` table, or a plain edit.
-pub(crate) fn may_wait(request: &ClientRequest, record: &ClusterRecord) -> bool {
-    let write = match request {
-        ClientRequest::Write(write) => write,
-        ClientRequest::EditKey(request) => return request.edit.is_plain(),
-        _ => return false,
-    };
-    let table = record.table_by_id(write.head.table);
-    table.is_some_and(|table| table.options.policy == ConflictPolicy::Register)
+pub(crate) fn may_wait(request: &ClientRequest) -> bool {
+    match request {
+        ClientRequest::ChangeKey(change) => change.id.blind_ms().is_some(),
+        ClientRequest::EditKey(request) => request.edit.is_plain(),
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -109,9 +109,16 @@ struct Queue {
     /// Number of bytes that were queued and not written yet.
     bytes: usize,
     closed: Option<String>,
+    /// The connection, while it is open.
+    connection: Option<Connection>,
 }
 
 impl Outgoing {
+    /// Number of packets that have arrived on the connection; 0 unless it is open.
+    pub(crate) fn received_packets(&self) -> u64 {
+        self.queue().connection.as_ref().map_or(0, |it| it.stats().udp_rx.datagrams)
+    }
+
     /// Queues a request, to be written after [`Outgoing::flush`]. Returns `false`, and queues nothing, if the queue is
     /// full.
     pub(crate) fn put(&self, request: u64, message: &ClientRequest) -> bool {
@@ -204,17 +211,12 @@ pub(crate) async fn run(
             if events.send(LinkEvent::Opened { id }).await.is_err() {
                 return;
             }
-            match converse(
-                id,
-                target.is_inside_node,
-                &connection,
-                send,
-                receive,
-                &outgoing,
-                &events,
-            )
-            .await
-            {
+            outgoing.queue().connection = Some(connection.clone());
+            let ended =
+                converse(id, target.is_inside_node, &connection, send, receive, &outgoing, &events)
+                    .await;
+            outgoing.queue().connection = None;
+            match ended {
                 EndReason::Closed(_) => return,
                 EndReason::Broken(what) => LinkFailure::Unreachable(what),
                 EndReason::Lost => lost(&target, &connection.closed().await),

@@ -202,6 +202,9 @@ impl Driver {
         link_events: &mut Vec<LinkEvent>,
     ) -> Option<oneshot::Sender<()>> {
         let mut close = None;
+        let mut heard: Vec<LinkId> = self.session.probed_links().collect();
+        heard.retain(|link| self.links.get_mut(link).is_some_and(Link::has_new_packets));
+        heard.into_iter().for_each(|link| self.handle(Event::Heard { link }));
         self.handle(Event::Tick);
         let now = self.clock.now();
         for link_event in link_events.drain(..) {
@@ -336,7 +339,11 @@ impl Driver {
         if !connections.put(shard, request, message) {
             return false;
         }
-        if record.is_some_and(|record| may_wait(message, record)) {
+        if let ClientRequest::AskTime(_) = message {
+            // Only packets after the question count.
+            connections.has_new_packets();
+        }
+        if may_wait(message) {
             self.coalescing.add(link, now);
         } else {
             connections.flush();

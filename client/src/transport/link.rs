@@ -38,6 +38,8 @@ pub(crate) struct Link {
     main: Arc<Outgoing>,
     /// `None` if the node has one shard, or has not answered the hello yet.
     shards: Option<Shards>,
+    /// Number of packets that had arrived at the last call of [`Link::has_new_packets`].
+    packets: u64,
 }
 
 #[derive(Debug)]
@@ -71,7 +73,7 @@ impl Link {
     pub(crate) fn new(id: LinkId, address: SocketAddr) -> (Self, Opening) {
         let main = Arc::new(Outgoing::default());
         let opening = Opening { id: ConnectionId::main(id), address, outgoing: Arc::clone(&main) };
-        (Self { id, address, main, shards: None }, opening)
+        (Self { id, address, main, shards: None, packets: 0 }, opening)
     }
 
     /// The index of the shard that is to get a request.
@@ -113,6 +115,13 @@ impl Link {
         address.set_port(shard.port);
         let id = ConnectionId { link: self.id, shard: index, attempt: shard.attempt };
         Some(Opening { id, address, outgoing })
+    }
+
+    /// Whether packets have arrived on any connection since the last call.
+    pub(crate) fn has_new_packets(&mut self) -> bool {
+        let further = self.shards.iter().flat_map(|it| &it.further).filter_map(Shard::outgoing);
+        let packets = further.chain([&*self.main]).map(Outgoing::received_packets).sum();
+        std::mem::replace(&mut self.packets, packets) != packets
     }
 
     /// Wakes the tasks that write the queued requests.

@@ -35,6 +35,7 @@ mod tables;
 mod timings;
 mod transactions;
 mod upgrade;
+mod vigil;
 mod watches;
 mod writes;
 

@@ -21,6 +21,7 @@ pub(crate) mod silences;
 pub(crate) mod slices;
 pub(crate) mod storage_queue;
 pub(crate) mod throttles;
+pub(crate) mod vigil;
 
 use quoit_protocol::{ClientResponse, Failure, FailureCode, Got, StageKind, Traced};
 use quoit_ring::{HybridTime, NodeId, ShardId};

@@ -85,6 +85,10 @@ impl KeyMessage {
                 Box::new(Forward { write: Write { head, ..write } }).into()
             }
             Self::Change(change) => {
+                // The repetition of a plain write relies on its client's time, however far ahead that is.
+                let is_after_blind = change.is_repeated && change.id.blind_ms().is_some();
+                let time = if is_after_blind { head.time.max(change.head.time) } else { head.time };
+                let head = Head { time, ..head };
                 Box::new(ForwardChange { change: ChangeKey { head, ..change } }).into()
             }
             Self::Edit(edit) => Box::new(ForwardEdit { edit: EditKey { head, ..*edit } }).into(),
@@ -195,6 +199,7 @@ pub(crate) fn admit_register(
         _ => None,
     };
     let schema = routed.schema.as_deref().map(|schema| (schema, message.key().clone()));
+    let mut blind_until = None;
     let (tried_since, may_be_done, task) = match message {
         KeyMessage::Write(write) => {
             let context = open_context(&routed.stored_key, &write.context, turn.cluster)?;
@@ -208,7 +213,13 @@ pub(crate) fn admit_register(
             adopt_begin(change.id.begun, change.is_repeated, turn)?;
             let condition = condition_of(&routed.stored_key, change.condition, turn)?;
             let action = action_of(routed, change.action, turn.cluster)?;
-            let task = RegisterTask::Change { condition, action };
+            let task = match (condition, action, change.id.blind_ms()) {
+                (Condition::Any, Action::Write(value), Some(window_ms)) => {
+                    blind_until = Some(change.id.begun.plus_ms(window_ms.into()));
+                    RegisterTask::Write(value)
+                }
+                (condition, action, _) => RegisterTask::Change { condition, action },
+            };
             (Some(change.id.begun), change.is_repeated, task)
         }
         KeyMessage::Edit(edit) => {
@@ -221,7 +232,7 @@ pub(crate) fn admit_register(
         check_task(&task, &key, schema, turn)?;
     }
     let request = RegisterRequest::new(origin, routed.deadline, task);
-    Ok(RegisterRequest { name, attempt, tried_since, may_be_done, ..request })
+    Ok(RegisterRequest { name, attempt, tried_since, may_be_done, blind_until, ..request })
 }
 
 /// Adopts the time at which a client says that it has begun a change. The ballots of the change must be later:

@@ -21,6 +21,8 @@ pub(crate) struct ForwardOperation {
     pub(crate) deadline: Instant,
     /// Whether the client has sent a read.
     pub(crate) is_read: bool,
+    /// Whether the request fails if its coordinator is silent, so that its sender repeats it at another one.
+    pub(crate) may_be_left: bool,
 }
 
 impl ForwardOperation {

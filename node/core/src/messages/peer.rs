@@ -312,6 +312,18 @@ pub struct Ping {
     pub remembered: Option<Life>,
 }
 
+/// Asks whether a peer still runs. Answered at once by [`Echo`]. Members of the previous release do not know it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// Reading of the sender's monotonic clock, in microseconds.
+    pub sent_us: u64,
+}
+
+/// The answer to a [`Probe`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Echo(pub Probe);
+
 /// Sent in place of a [`Ping`] by a shard whose data directory has failed. Only members with several shards exchange it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stopped {}
@@ -403,6 +415,8 @@ quoit_protocol::messages! {
         ChangesListed(ChangesListed) = 203,
         DeadRun(Box<PeerDeadRun>) = 204,
         DeadRunAnswer(Box<DeadRunAnswer>) = 205,
+        Probe(Probe) = 206,
+        Echo(Echo) = 207,
     }
 }
 
@@ -459,6 +473,8 @@ impl PeerMessage {
             | Self::AskFlag(_)
             | Self::FlagAnswer(_)
             | Self::PartReport(_)
+            | Self::Probe(_)
+            | Self::Echo(_)
             | Self::Relay(_)
             | Self::Relayed(_) => Class::Foreground,
             Self::Hello(_)
@@ -541,6 +557,7 @@ impl PeerMessage {
                 | Self::ChangeForwarded(_)
                 | Self::EditForwarded(_)
                 | Self::TaskDone(_)
+                | Self::Echo(_)
         )
     }
 }

@@ -11,11 +11,11 @@ use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
 use crate::event::{Effect, Effects, Tag};
 use crate::messages::operation::{OperationId, Origin, Progress};
-use crate::messages::peer::{PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
+use crate::messages::peer::{Echo, PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::shard::fences::Fences;
 use crate::shard::operations::Operation;
-use crate::time::Now;
+use crate::time::{Instant, Now};
 use crate::turn::{Turn, relays};
 
 impl NodeCore {
@@ -32,6 +32,7 @@ impl NodeCore {
             return self.on_stranger(from, message, now, effects);
         }
         self.shard.pending.silences.end(from);
+        self.shard.pending.vigil.on_message(from);
         // Transfers get the same kinds of answer as exchanges. Only the number of the request tells them apart.
         if self.shard.membership.awaits(from, request, &message) {
             let mut turn = turn!(self, now, effects);
@@ -80,6 +81,15 @@ impl NodeCore {
             PeerMessage::Relayed(relayed) => self.on_relayed(*relayed, now, effects),
             PeerMessage::Stages(stages) => self.observer.traces.on_stages(from, request, stages),
             PeerMessage::Ping(ping) => self.on_ping(from, &ping, now, effects),
+            PeerMessage::Probe(probe) => {
+                effects.push(Effect::ToPeer { to: from, request, message: Echo(probe).into() })
+            }
+            PeerMessage::Echo(Echo(probe)) => {
+                self.shard
+                    .pending
+                    .vigil
+                    .on_echo(from, now.instant.ms_since(Instant(probe.sent_us)));
+            }
             PeerMessage::AskFences(asked) => {
                 self.adopt_peer_time(asked.time, now);
                 self.with_fences(now, effects, |fences, turn| fences.on_asked(from, &asked, turn));

@@ -19,13 +19,14 @@ use crate::coordinator::register::{
     PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
-use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
+use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
 use crate::shard::intent_waits::try_has_ended;
 use crate::shard::key_queues::KeyRequest;
 use crate::shard::operations::Operation;
 use crate::shard::register_keys::LentToRound;
 use crate::time::Now;
+use crate::turn::outbox::Pending;
 use crate::turn::rebuilds::Rebuild;
 
 /// How long this node forwards nothing to a coordinator that has refused because it does not serve: it is starting, is
@@ -75,8 +76,14 @@ impl NodeCore {
         };
         if to != turn.own() {
             let head = admission::forwarded_head(routed.routing, routed.deadline, None, &turn);
-            let forward =
-                ForwardOperation { origin, to, deadline: routed.deadline, is_read: false };
+            let may_be_left = is_awaited(origin) && !matches!(message, KeyMessage::Write(_));
+            let forward = ForwardOperation {
+                origin,
+                to,
+                deadline: routed.deadline,
+                is_read: false,
+                may_be_left,
+            };
             return self.send_forward(id, forward, message.into_forward(head), now, effects);
         }
         let (key, is_repeated) = (message.key().clone(), message.is_repeated());
@@ -128,7 +135,13 @@ impl NodeCore {
             is_repeated: false,
             is_listed: false,
         };
-        let forward = ForwardOperation { origin, to, deadline, is_read: true };
+        let forward = ForwardOperation {
+            origin,
+            to,
+            deadline,
+            is_read: true,
+            may_be_left: is_awaited(origin),
+        };
         let message = Box::new(ForwardChange { change }).into();
         self.send_forward(id, forward, message, now, effects);
     }
@@ -241,10 +254,16 @@ impl NodeCore {
         nodes.retain(|node| *node == own || liveness.is_connected(*node));
         // A job stays with a coordinator that is merely slow. At another one, its rounds would compete with those of the clients,
         // and would end the key's reservation, which puts hybrid time seconds ahead.
-        let silences = &self.shard.pending.silences;
-        let penalty = |node: NodeId| match matches!(origin, Origin::Own { .. }) {
-            true => silences.job_penalty(node, now.instant, liveness),
-            false => silences.penalty(node, now.instant, &self.cluster),
+        let Pending { silences, vigil, .. } = &self.shard.pending;
+        let penalty = |node: NodeId| match origin {
+            Origin::Own { .. } if is_awaited(origin) => silences.penalty_after(
+                vigil.patience_ms(node, &self.cluster),
+                node,
+                now.instant,
+                liveness,
+            ),
+            Origin::Own { .. } => silences.job_penalty(node, now.instant, liveness),
+            _ => silences.penalty(node, now.instant, &self.cluster),
         };
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
@@ -485,6 +504,16 @@ impl NodeCore {
             }
         }
     }
+}
+
+/// Whether a client waits for a request: for its answer, or for the keys that it releases.
+fn is_awaited(origin: Origin) -> bool {
+    matches!(
+        origin,
+        Origin::Client { .. }
+            | Origin::Scan { .. }
+            | Origin::Own { job: Job::Call | Job::Ending, .. }
+    )
 }
 
 /// The failure of a request for which no round has searched its key. The request is certainly not done, unless the

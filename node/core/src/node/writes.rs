@@ -183,7 +183,13 @@ impl NodeCore {
         };
         write.head =
             admission::forwarded_head(routed.routing, routed.deadline, write.head.level, &turn);
-        let forward = ForwardOperation { origin, to, deadline: routed.deadline, is_read: false };
+        let forward = ForwardOperation {
+            origin,
+            to,
+            deadline: routed.deadline,
+            is_read: false,
+            may_be_left: false,
+        };
         self.send_forward(id, forward, Box::new(Forward { write }).into(), now, effects);
     }
 
@@ -198,6 +204,9 @@ impl NodeCore {
     ) {
         let to = forward.to;
         self.observer.counters.forwards += 1;
+        if forward.may_be_left {
+            self.shard.pending.vigil.keep(now.instant);
+        }
         self.shard.pending.silences.on_asked(to, now.instant);
         self.observer.traces.on_asked(id.request(0), to, StageKind::Forward, now.instant);
         effects.push(Effect::ToPeer { to, request: id.request(0), message });

@@ -169,7 +169,13 @@ impl IntentWaits {
         }
     }
 
-    /// The connection to a peer is lost, so no release is to be expected from it.
+    /// The coordinators of the tries whose releases are awaited.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        let holders = self.keys.values().filter_map(|held| held.holder.as_ref());
+        holders.filter(|it| it.resolve_at.is_some()).map(|it| it.owner.coordinator)
+    }
+
+    /// A peer is lost or silent, so no release is to be expected from it.
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         for key in self.keys.keys().cloned().collect::<Vec<_>>() {
             self.change(&key, |held| {
@@ -214,6 +220,7 @@ impl HeldKey {
             tries.any(|it| must_abort(it, owner)) || !turn.cluster.is_reachable(owner.coordinator)
         });
         self.resolve_if(&asked.stored_key, |_| is_futile, turn);
+        turn.outbox.keep_vigil(turn.now.instant);
         if self.waiting.len() >= WAITING_MAX {
             let reason = "the maximum number of requests waits for a transaction that holds the key: try again later";
             return asked.request.refuse(&not_done(FailureCode::Overloaded, reason), turn);

@@ -137,6 +137,21 @@ impl Operation {
         }
     }
 
+    /// A peer seems killed or paused, although its connection lasts.
+    pub(crate) fn on_silent(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        lent: Lent<'_>,
+    ) -> Progress {
+        match self {
+            Self::Forward(forward) if forward.may_be_left => forward.on_peer_lost(node, turn),
+            Self::Register(round) => round.on_silent(node, turn, &mut lent.for_round()),
+            // The others ask further replicas by themselves.
+            _ => Progress::Continue,
+        }
+    }
+
     /// Whether the operation has to wait until the lease of hybrid time is longer.
     pub(crate) fn waits_for_lease(&self) -> bool {
         match self {
@@ -294,6 +309,19 @@ impl Operations {
             | Operation::Span(_)
             | Operation::Forward(_) => false,
         })
+    }
+
+    /// Adds the peers whose silence would let operations go on.
+    pub(crate) fn add_awaited(&self, awaited: &mut BTreeSet<NodeId>) {
+        for (operation, _) in self.running.values() {
+            match operation {
+                Operation::Forward(forward) if forward.may_be_left => {
+                    _ = awaited.insert(forward.to)
+                }
+                Operation::Register(round) => awaited.extend(round.awaited()),
+                _ => {}
+            }
+        }
     }
 
     /// Whether this node waits for the answer to a request that it has forwarded.

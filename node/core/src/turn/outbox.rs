@@ -21,6 +21,7 @@ use super::silences::Silences;
 use super::slices::Slices;
 use super::storage_queue::StorageQueue;
 use super::throttles::Throttles;
+use super::vigil::Vigil;
 use crate::event::{ConnectionId, CoreTask, Effect, Effects, StorageAnswer, StorageRequest, Tag};
 use crate::messages::operation::{Job, Routing};
 use crate::messages::tasks::Offer;
@@ -47,6 +48,7 @@ pub(crate) struct Pending {
 
     // With peers.
     pub(crate) silences: Silences,
+    pub(crate) vigil: Vigil,
     pub(crate) relays: Relays,
     closed_time: ClosedTime,
 
@@ -217,6 +219,11 @@ impl<'a> Outbox<'a> {
 
     pub(crate) fn closed_time(&mut self) -> &mut ClosedTime {
         &mut self.pending.closed_time
+    }
+
+    /// See [`Vigil::keep`].
+    pub(crate) fn keep_vigil(&mut self, now: Instant) {
+        self.pending.vigil.keep(now);
     }
 
     /// The peers that owe an answer.

@@ -60,7 +60,8 @@ impl Silences {
         self.penalty_after(JOB_SLOW_AFTER_MS, node, now, liveness)
     }
 
-    fn penalty_after(
+    /// [`Silences::penalty`] if a peer is slow after this time.
+    pub(crate) fn penalty_after(
         &self,
         slow_after_ms: u64,
         node: NodeId,

@@ -14,6 +14,7 @@ mod configurations;
 mod continuity;
 mod damage;
 mod datacenters;
+mod deaths;
 mod distant_repair;
 mod durability;
 mod expiry;

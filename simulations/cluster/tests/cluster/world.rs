@@ -4,8 +4,9 @@
 //! This file builds the cluster, lets time pass, and collects what the nodes do. `processes` starts and ends nodes,
 //! `links` cuts and restores connections, `stores` looks into the stores, and `clients` has requests and answers.
 //! `operators` changes tables and members, `peers` sends messages in the name of a node, and `settings` has the
-//! configurations that many tests use.
+//! configurations that many tests use. `callers` runs load through a session of the client library.
 
+mod callers;
 mod clients;
 mod links;
 mod operators;
@@ -24,11 +25,14 @@ use quoit_core::random::Random;
 use quoit_core::{CoreConfig, Effect, Event, NodeCore};
 use quoit_protocol::ClientResponse;
 use quoit_ring::{ClusterId, Member, NodeId, VnodeCount, WallTime, Zone};
+use quoit_session::{Answer, OperationError, OperationId, Service};
 use quoit_simulated_cluster::{
-    At, Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher, index_of, node_id,
+    At, ClientLayout, Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher,
+    index_of, node_id,
 };
 use quoit_storage::store::StoreOptions;
 
+pub use callers::*;
 pub use clients::*;
 pub use peers::merge_of;
 pub use settings::*;
@@ -59,7 +63,11 @@ pub struct World {
     /// The requests of [`World::send_as_peer`], each with its answer once there is one.
     peer_answers: BTreeMap<u64, Option<PeerMessage>>,
     next_request: u64,
+    /// The operations of the sessions that have ended, and that no caller has taken yet.
+    completed: Vec<Completed>,
 }
+
+type Completed = (OperationId, Result<Answer, OperationError>);
 
 pub fn node(number: u64) -> NodeId {
     NodeId(number)
@@ -123,13 +131,16 @@ impl World {
             born: BORN,
             machines: vec![machine_layout(genesis.vnodes); datacenters.len()],
             network: NetworkLayout { delay_us_min: 50, delay_us_mean: 1_000, ..Default::default() },
-            clients: Vec::new(),
+            clients: vec![ClientLayout { datacenter: 0, zone: None }; SESSIONS],
         };
+        let mut cluster = SimulatedCluster::new(layout, seed);
+        // Scripts use the connections with the lowest ids.
+        (0..100).for_each(|_| _ = cluster.new_id());
         Self {
             random: Random::new(seed),
             seen: None,
             disconnected: Vec::new(),
-            cluster: SimulatedCluster::new(layout, seed),
+            cluster,
             boot_counts: genesis.members.iter().map(|member| (member.id, 0)).collect(),
             genesis,
             configure,
@@ -137,6 +148,7 @@ impl World {
             answers: BTreeMap::new(),
             peer_answers: BTreeMap::new(),
             next_request: 0,
+            completed: Vec::new(),
         }
     }
 
@@ -231,11 +243,21 @@ impl World {
 
     /// Does something with the cluster, and collects what the nodes do meanwhile.
     fn watched<T>(&mut self, act: impl FnOnce(&mut SimulatedCluster, &mut dyn Watcher) -> T) -> T {
-        let Self { cluster, boot_counts, answers, peer_answers, seen, disconnected, .. } = self;
+        let Self {
+            cluster, boot_counts, answers, peer_answers, seen, disconnected, completed, ..
+        } = self;
         let configure = self.configure;
         act(
             cluster,
-            &mut Collector { configure, boot_counts, answers, peer_answers, seen, disconnected },
+            &mut Collector {
+                configure,
+                boot_counts,
+                answers,
+                peer_answers,
+                seen,
+                disconnected,
+                completed,
+            },
         )
     }
 }
@@ -272,6 +294,7 @@ struct Collector<'a> {
     peer_answers: &'a mut BTreeMap<u64, Option<PeerMessage>>,
     seen: &'a mut Option<Vec<(NodeId, Effect)>>,
     disconnected: &'a mut Vec<(NodeId, NodeId, String)>,
+    completed: &'a mut Vec<Completed>,
 }
 
 impl Watcher for Collector<'_> {
@@ -284,13 +307,23 @@ impl Watcher for Collector<'_> {
         (self.configure)(config);
     }
 
-    fn on_effect(&mut self, _: &mut SimulatedCluster, at: At, effect: &Effect) {
+    fn on_completed(
+        &mut self,
+        _: &mut SimulatedCluster,
+        operation: OperationId,
+        outcome: Result<Answer, OperationError>,
+        _: Service,
+    ) {
+        self.completed.push((operation, outcome));
+    }
+
+    fn on_effect(&mut self, cluster: &mut SimulatedCluster, at: At, effect: &Effect) {
         let id = node_id(at.node);
         if let Some(seen) = self.seen {
             seen.push((id, effect.clone()));
         }
         match effect {
-            Effect::ToClient { request, message, .. } => {
+            Effect::ToClient { connection, request, message } if !cluster.is_open(*connection) => {
                 let before = self.answers.insert(*request, message.clone());
                 assert_eq!(before, None, "a request is answered once");
             }

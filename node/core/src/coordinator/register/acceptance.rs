@@ -434,8 +434,10 @@ impl RegisterOperation {
         let context = self.context_of(version, turn);
         let acknowledged = u8::try_from(self.tally.counted()).unwrap_or(u8::MAX);
         match &request.task {
-            RegisterTask::Write(_) => Written { time, context, dot, acknowledged }.into(),
-            RegisterTask::Change { .. } => {
+            RegisterTask::Write(_) if request.blind_until.is_none() => {
+                Written { time, context, dot, acknowledged }.into()
+            }
+            RegisterTask::Write(_) | RegisterTask::Change { .. } => {
                 Box::new(Changed { time, is_done, value, context, dot, acknowledged }).into()
             }
             RegisterTask::Edit(_) => unreachable!("the outcome of an edit has a report"),

@@ -9,6 +9,8 @@
 //! - A repetition takes a ballot after this time. So a blind attempt has a lower ballot than all repetitions, and cannot
 //!   replace them. The repetition also waits for [`BLIND_MS`]: otherwise repetitions would drive hybrid time ever further
 //!   ahead of the clocks.
+//!
+//! The library gives its plain writes an id too. Their window is a part of that id, and the library keeps the second rule itself.
 
 use quoit_ring::HybridTime;
 use quoit_storage::version::Dot;
@@ -66,7 +68,10 @@ impl WaitingRequest {
     pub(super) fn is_blind(&self, ballot: Dot) -> bool {
         let request = &self.request;
         match &request.task {
-            RegisterTask::Write(_) => request.name.is_none() && request.tried_since.is_none(),
+            RegisterTask::Write(_) => match request.blind_until {
+                Some(until) => !request.may_be_done && ballot.time <= until,
+                None => request.name.is_none() && request.tried_since.is_none(),
+            },
             RegisterTask::Edit(task) => {
                 let is_early = |begun: HybridTime| ballot.time <= begun.plus_ms(BLIND_MS);
                 task.edit.is_plain()

@@ -115,13 +115,34 @@ impl RegisterOperation {
     }
 
     /// Begins the wait for slow replicas, unless it has begun in this attempt.
-    fn begin_patience(&mut self, turn: &Turn<'_>) {
+    fn begin_patience(&mut self, turn: &mut Turn<'_>) {
         let now = turn.instant();
+        turn.outbox.keep_vigil(now);
         let deadline = self.requests.iter().map(|waiting| waiting.request.deadline).min();
         let left_ms = deadline.unwrap_or(now).ms_since(now);
         let wait_ms =
             PATIENCE_MS.max(turn.cluster.patience_ms(&self.tally)).min(left_ms / PATIENCE_DIVISOR);
         self.patience_ends.get_or_insert(now.plus_ms(wait_ms));
+    }
+
+    /// The replicas for which the round waits although it could go on without them.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = NodeId> {
+        let is_patient = self.patience_ends.is_some();
+        self.tally.primaries().filter(move |node| is_patient && self.tally.is_waiting(*node))
+    }
+
+    /// Ends the wait for slow replicas, if one of them is silent.
+    pub(crate) fn on_silent(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
+        if !self.awaited().any(|it| it == node) {
+            return Progress::Continue;
+        }
+        (self.patience_ends, self.is_patient) = (None, false);
+        self.conclude(turn, lent)
     }
 
     /// Whether the replicas that have not answered can still show that a majority holds the latest state.
@@ -136,7 +157,7 @@ impl RegisterOperation {
     }
 
     /// Waits for further promises. Each answer leads back to [`RegisterOperation::on_majority_promised`].
-    pub(super) fn wait_for_promises(&mut self, turn: &Turn<'_>) -> Progress {
+    pub(super) fn wait_for_promises(&mut self, turn: &mut Turn<'_>) -> Progress {
         // A majority has promised, so no refusal of another replica calls for a new attempt.
         self.wake_at = None;
         self.begin_patience(turn);

@@ -25,6 +25,8 @@ pub(crate) struct RegisterRequest {
     pub(crate) tried_since: Option<HybridTime>,
     /// Whether an earlier attempt may have made the change, or may still make it.
     pub(crate) may_be_done: bool,
+    /// For a change that stands for a plain write: the latest time of a ballot under which its first attempt may be blind.
+    pub(crate) blind_until: Option<HybridTime>,
     /// Whether a round has counted the call as in doubt. After a wait for an intent, another round has the same request.
     pub(crate) is_counted: bool,
     /// Whether the request is the task of a background job, which is answered by `TaskDone`.
@@ -44,6 +46,7 @@ impl RegisterRequest {
             attempt: None,
             tried_since: None,
             may_be_done: false,
+            blind_until: None,
             is_counted: false,
             is_task: false,
             at: None,
@@ -65,7 +68,7 @@ impl RegisterRequest {
 /// What a request wants.
 #[derive(Debug, Clone)]
 pub(crate) enum RegisterTask {
-    /// Write or delete the key, whatever it holds. Answered by `Written`.
+    /// Write or delete the key, whatever it holds. Answered by `Written`, or by `Changed` if it has come as a change.
     Write(NewValue),
     /// Change the key if the condition is true. Answered by `Changed`.
     Change { condition: Condition, action: Action },

@@ -98,6 +98,8 @@ impl Subject {
             | M::Relayed(_)
             | M::Stages(_)
             | M::Ping(_)
+            | M::Probe(_)
+            | M::Echo(_)
             | M::AskFences(_)
             | M::FenceReport(_)
             | M::Stopped(_)

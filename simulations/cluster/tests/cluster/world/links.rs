@@ -22,6 +22,14 @@ impl World {
         self.cluster.network_mut().bytes_per_second = Some(rate);
     }
 
+    /// Makes all messages between a node and the other nodes take longer by this time.
+    pub fn slow_down_links(&mut self, id: NodeId, milliseconds: u64) {
+        for other in self.ids().into_iter().filter(|other| *other != id) {
+            let (one, two) = (index_of(id), index_of(other));
+            self.inject(Fault::Slow { one, two, more_us: milliseconds * 1_000 });
+        }
+    }
+
     /// Cuts the link between two nodes.
     pub fn cut(&mut self, one: NodeId, two: NodeId) {
         if self.cuts.insert((one.min(two), one.max(two))) {

@@ -99,6 +99,11 @@ impl World {
         self.inject(Fault::Pause { node: index_of(id), for_us: milliseconds * 1_000 });
     }
 
+    /// Makes each sync of a node's disk take longer by this time.
+    pub fn slow_down_disk(&mut self, id: NodeId, milliseconds: u64) {
+        self.inject(Fault::SlowDisk { node: index_of(id), more_us: milliseconds * 1_000 });
+    }
+
     /// Sets the error of a node's wall clock.
     pub fn skew(&mut self, id: NodeId, milliseconds: i64) {
         self.inject(Fault::JumpClock { node: index_of(id), by_ms: milliseconds });

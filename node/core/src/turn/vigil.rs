@@ -1,0 +1,85 @@
+//! Notices soon that a peer was killed or paused, if requests wait for this peer alone. Its connection lasts for seconds.
+//!
+//! A peer that says nothing may only be waiting, for a disk or an intent. So it gets a probe, which it answers at once. If the answer does not
+//! come, the peer is **silent**, and the requests go on without it. A wrong verdict costs rounds, and makes no result wrong.
+//!
+//! Looks are counted in place of time, so that a node that was paused itself does not blame its peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quoit_ring::NodeId;
+
+use crate::cluster::Cluster;
+use crate::time::Instant;
+
+/// Interval of the looks at the awaited peers.
+const LOOK_MS: u64 = 25;
+/// Time without a message after which a peer gets a probe.
+const QUIET_MS: u64 = 50;
+/// How long the answer to a probe may take, beside twice the time that the peer usually needs.
+const ECHO_MS: u64 = 100;
+/// Maximum of that usual time.
+const USUAL_MS_MAX: u64 = 500;
+
+/// The peers for which requests wait.
+#[derive(Debug, Default)]
+pub(crate) struct Vigil {
+    /// `None` while no request waits for a single peer.
+    pub(crate) look_at: Option<Instant>,
+    /// For how long each awaited peer has sent nothing, counted in whole looks.
+    quiet_ms: BTreeMap<NodeId, u64>,
+    /// The round trips of each peer's last two probes. The shorter one counts, so one pause changes nothing.
+    round_trips_ms: BTreeMap<NodeId, [u64; 2]>,
+}
+
+/// The result of a look.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) to_probe: Vec<NodeId>,
+    pub(crate) silent: Vec<NodeId>,
+}
+
+impl Vigil {
+    /// A request has begun to wait for a single peer.
+    pub(crate) fn keep(&mut self, now: Instant) {
+        self.look_at.get_or_insert(now.plus_ms(LOOK_MS));
+    }
+
+    pub(crate) fn on_message(&mut self, from: NodeId) {
+        self.quiet_ms.remove(&from);
+    }
+
+    pub(crate) fn on_echo(&mut self, from: NodeId, round_trip_ms: u64) {
+        let last = self.round_trips_ms.entry(from).or_default();
+        *last = [last[1], round_trip_ms.min(USUAL_MS_MAX)];
+    }
+
+    /// How long a peer may leave a request unanswered before it counts as silent.
+    pub(crate) fn patience_ms(&self, node: NodeId, cluster: &Cluster) -> u64 {
+        let usual_ms = self.round_trips_ms.get(&node).map_or(0, |[one, two]| *one.min(two));
+        if cluster.is_far(node) { cluster.config.far_patience_ms } else { ECHO_MS + 2 * usual_ms }
+    }
+
+    /// Call this at [`Vigil::look_at`], with the peers for which requests wait.
+    pub(crate) fn look(
+        &mut self,
+        awaited: &BTreeSet<NodeId>,
+        cluster: &Cluster,
+        now: Instant,
+    ) -> Findings {
+        self.look_at = (!awaited.is_empty()).then(|| now.plus_ms(LOOK_MS));
+        self.quiet_ms.retain(|node, _| awaited.contains(node));
+        let mut findings = Findings::default();
+        for &node in awaited {
+            let patience_ms = self.patience_ms(node, cluster);
+            let quiet_ms = self.quiet_ms.entry(node).or_default();
+            *quiet_ms += LOOK_MS;
+            if *quiet_ms == QUIET_MS {
+                findings.to_probe.push(node);
+            } else if *quiet_ms >= QUIET_MS + patience_ms {
+                findings.silent.push(node);
+            }
+        }
+        findings
+    }
+}

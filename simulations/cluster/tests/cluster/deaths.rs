@@ -1,0 +1,75 @@
+//! A node that is killed or paused is silent, and its connections last for seconds. Nobody waits for that.
+
+use quoit_ring::{ConflictPolicy, TableId};
+
+use crate::transactions::Bank;
+use crate::world::{
+    Callers, Outcomes, World, addition_of, get_of, named, node, options, plain_put_of,
+    transaction_of,
+};
+
+/// What 30 callers see, at about 500 operations a second, while one node of three is silent.
+fn during_a_pause(
+    policy: ConflictPolicy,
+    make: fn(TableId, &str) -> quoit_protocol::ClientRequest,
+) -> Outcomes {
+    let (mut world, table) = World::with_table(1, 3, options(policy));
+    world.start_sessions();
+    let mut callers = Callers::new(30, 50, move |number| make(table, &format!("key {number}")));
+    callers.run_ms(&mut world, 500);
+    world.pause(node(3), 10_000);
+    callers.run_ms(&mut world, 1_000);
+    callers.finish(&mut world)
+}
+
+#[test]
+fn requests_that_may_be_repeated_are_done_within_300_ms() {
+    let kinds: [fn(TableId, &str) -> _; 3] = [plain_put_of, addition_of, get_of];
+    for (kind, make) in kinds.into_iter().enumerate() {
+        let seen = during_a_pause(ConflictPolicy::Register, make);
+        assert!(seen.last_error.is_none() && seen.slowest_ms <= 300, "kind {kind}: {seen:?}");
+    }
+}
+
+#[test]
+fn transactions_whose_coordinator_dies_are_done_within_a_second() {
+    let seen = during_a_pause(ConflictPolicy::Register, |table, name| {
+        transaction_of(table, ["a", "b", "c"].map(|it| format!("{name} {it}")))
+    });
+    assert!(seen.last_error.is_none() && seen.slowest_ms <= 1_000, "{seen:?}");
+}
+
+#[test]
+fn a_write_that_cannot_be_repeated_ends_within_a_second() {
+    let seen = during_a_pause(ConflictPolicy::Latest, plain_put_of);
+    assert!(seen.unknown > 0 && seen.refused == 0 && seen.slowest_ms <= 1_000, "{seen:?}");
+}
+
+#[test]
+fn a_transaction_at_a_living_node_waits_at_most_300_ms_for_the_coordinator_of_a_key() {
+    let mut bank = Bank::new(1);
+    bank.run(node(1), vec![bank.add("first", 1)]);
+    let is_of_third =
+        |name: &&str| bank.world.coordinators(bank.table, name.as_bytes())[0] == node(3);
+    let name = (0..).map(named).find(is_of_third).expect("each node coordinates keys");
+    bank.world.run_ms(100);
+    bank.world.pause(node(3), 10_000);
+    let began_us = bank.world.time_us();
+    bank.run(node(1), vec![bank.add(name, 1)]);
+    let took_ms = (bank.world.time_us() - began_us) / 1_000;
+    assert!(took_ms <= 300, "{took_ms} ms");
+    assert_eq!(bank.read(name), "1");
+}
+
+#[test]
+fn nodes_that_are_merely_far_apart_are_not_taken_for_dead() {
+    let (mut world, table) = World::with_table(1, 5, options(ConflictPolicy::Register));
+    world.ids().into_iter().for_each(|id| world.slow_down_links(id, 100));
+    world.start_sessions();
+    let mut caller = Callers::new(1, 0, move |number| {
+        transaction_of(table, ["a", "b", "c"].map(|it| format!("{number} {it}")))
+    });
+    caller.run_ms(&mut world, 30_000);
+    let seen = caller.finish(&mut world);
+    assert!(seen.last_error.is_none() && seen.done >= 15, "{seen:?}");
+}
