@@ -67,7 +67,7 @@
 //! or is marked idempotent. A write whose outcome is unknown ends with [`WriteError::Unknown`]
 //! ([`WriteError::is_unknown`]): it may be done now, later or never. Read the key to find out.
 //!
-//! Conditional writes and additions in `register` tables are repeated too, because the nodes recognise them by an id.
+//! All writes and additions in `register` tables are repeated too, because the nodes recognise them by an id.
 //! If such a change ends with [`ConditionError::Unknown`], the error has this id, and [`Table::repeating`] finds out.
 //! The same holds for [transactions](transaction).
 //!

@@ -15,7 +15,7 @@
 //!   table, all writes are sent as changes.
 //! - A value is returned only if it matches the checksum that its writer computed.
 //! - A node that refuses requests for overload gets only as many at once as it answers. Further operations wait in
-//!   the session, oldest first, for up to a tenth of their time (idempotent writes: until their deadline).
+//!   the session, oldest first, for up to a tenth of their time (writes that may be repeated: longer).
 
 mod answer;
 mod beginning;

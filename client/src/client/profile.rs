@@ -173,7 +173,7 @@ impl Profile {
 
 /// How often and how soon a request is sent again. In any case, a write is sent again only if it is marked
 /// idempotent, or is certainly not done. Conditional writes and additions in `register` tables count as idempotent,
-/// because nodes recognise them.
+/// because nodes recognise them. So does a plain write there, once its outcome is in doubt.
 ///
 /// ```
 /// use quoit_client::{Profile, RetryPolicy};
@@ -196,7 +196,9 @@ impl RetryPolicy {
     ///   A change in a `register` table and the creation of a table go to another node after half of the timeout, but
     ///   not before one second.
     /// - If the nodes are overloaded, the request waits for up to a tenth of the timeout; an idempotent write waits
-    ///   until its timeout.
+    ///   for four fifths, and a transaction for half of it.
+    /// - A request leaves a node that was killed or paused within 300 ms. A write that cannot be repeated ends as
+    ///   unknown within a second.
     pub fn new() -> Self {
         Self::default()
     }

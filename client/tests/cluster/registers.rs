@@ -81,7 +81,7 @@ async fn an_addition_whose_sum_was_replaced_before_it_was_known_says_so() {
 }
 
 #[tokio::test]
-async fn an_idempotent_write_is_sent_as_a_change_because_nodes_recognise_it() {
+async fn a_write_is_sent_as_a_change_because_nodes_recognise_it() {
     let plain_writes = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&plain_writes);
     let (_cluster, client) = with_client(3, move |_, request| {
@@ -93,13 +93,12 @@ async fn an_idempotent_write_is_sent_as_a_change_because_nodes_recognise_it() {
     .await;
     let table = table_of(&client, ConflictPolicy::Register).await;
     table.put("k", "v", &Context::none()).await.unwrap();
-    assert_eq!(plain_writes.load(Ordering::SeqCst), 1);
     let idempotent = table.idempotent(true);
     idempotent.put("k", "w", &Context::none()).await.unwrap();
     assert_eq!(idempotent.get("k").await.unwrap().single().unwrap().bytes, "w");
     idempotent.delete("k", &Context::none()).await.unwrap();
     assert!(idempotent.get("k").await.unwrap().is_absent());
-    assert_eq!(plain_writes.load(Ordering::SeqCst), 1);
+    assert_eq!(plain_writes.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]

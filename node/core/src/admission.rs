@@ -89,6 +89,16 @@ fn admit(head: &Head, turn: &mut Turn<'_>) -> Result<Admitted, Failure> {
         ));
     }
     let table = record.table_by_id(head.table).ok_or_else(|| unknown_table(record, head.table))?;
+    // Under a record that is being saved, the owners may be others. Replicas would then refuse all that this node asks.
+    let decided = turn.cluster.consensus.newest().unwrap_or(record);
+    if decided.epoch > record.epoch
+        && decided.configuration(head.vnode) != record.configuration(head.vnode)
+        && let Some(failure) = turn
+            .cluster
+            .lag_refusal(record.primaries(head.vnode, table.placement()), turn.instant())
+    {
+        return Err(failure);
+    }
     Ok(Admitted {
         options: table.options.clone(),
         routing: Routing { trace: head.trace, ..Routing::new(record, table, head.vnode) },

@@ -6,6 +6,7 @@
 pub mod continuity;
 pub(crate) mod datacenters;
 pub mod enrolment;
+mod lag;
 pub mod liveness;
 mod outages;
 pub mod quorum;
@@ -21,6 +22,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::VersionVector;
 
 use self::continuity::Continuity;
+use self::lag::Epochs;
 use self::liveness::Liveness;
 use self::record::RecordConsensus;
 use self::wall_clocks::WallClocks;
@@ -41,6 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) consensus: RecordConsensus<ClientRequestId>,
     pub(crate) continuity: Continuity,
     pub(crate) liveness: Liveness,
+    pub(crate) epochs: Epochs,
     pub(crate) clocks: WallClocks,
     pub(crate) process: Process,
     /// Whether the store may hold keys with the former placement of their table. Until they are relabelled, this node must not
@@ -60,6 +63,8 @@ pub(crate) struct Process {
     pub(crate) resumed: Option<Instant>,
     /// Whether a [`StorageRequest::Durable`](crate::StorageRequest::Durable) is unanswered. Pings report its result.
     pub(crate) durable_asked: bool,
+    /// Whether the last commits of this shard were slow.
+    pub(crate) is_disk_slow: bool,
 }
 
 impl Process {
@@ -86,9 +91,19 @@ impl Cluster {
             next_ping: now,
             resumed: None,
             durable_asked: false,
+            is_disk_slow: false,
         };
         let liveness = Liveness::default();
-        Self { config, consensus, continuity, liveness, clocks, process, is_relabelling: false }
+        Self {
+            config,
+            consensus,
+            continuity,
+            liveness,
+            epochs: Epochs::default(),
+            clocks,
+            process,
+            is_relabelling: false,
+        }
     }
 
     /// The id of this node.

@@ -7,6 +7,7 @@ use quoit_storage::version::BUCKET_MS_BITS;
 
 use crate::messages::handshake::Genesis;
 use crate::messages::parts::SET_BYTES_MAX;
+use crate::messages::peer::QUEUED_BYTES_MAX;
 
 /// Default of [`CoreConfig::settle_behind_ms`]. Traces of a deletion are kept at least this long.
 const SETTLE_BEHIND_MS: u64 = 70_000;
@@ -46,6 +47,8 @@ pub struct CoreConfig {
     pub unacknowledged_writes_max: usize,
     /// Maximum number of operations that this node coordinates at once for one client connection.
     pub operations_per_client_max: usize,
+    /// Maximum of the expected sizes of the answers to all large reads in progress. Further reads wait.
+    pub answers_bytes_max: usize,
     /// Maximum number of unanswered storage requests. Above it, requests of peers are refused.
     pub storage_requests_max: usize,
     /// Maximum time limit of a request; a client's longer one is shortened to it.
@@ -128,6 +131,7 @@ impl CoreConfig {
             operations_max: 16_384,
             unacknowledged_writes_max: 16_384,
             operations_per_client_max: 16_384,
+            answers_bytes_max: QUEUED_BYTES_MAX / 2,
             storage_requests_max: 32_768,
             deadline_ms_max: 60_000,
             read_patience_ms: 40,
@@ -167,6 +171,7 @@ impl CoreConfig {
         for limit in [
             &mut self.operations_max,
             &mut self.unacknowledged_writes_max,
+            &mut self.answers_bytes_max,
             &mut self.storage_requests_max,
             &mut self.write_ids_max,
         ] {

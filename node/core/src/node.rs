@@ -227,7 +227,7 @@ impl NodeCore {
                 self.on_request((connection, request), message, rights, now, effects);
             }
             Event::ClientClosed { connection } => {
-                self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+                self.on_client_closed(connection, now, effects);
                 self.tell_siblings(&Content::ClientClosed(connection), now, effects);
             }
             Event::Peer { from, request, message } => {
@@ -238,6 +238,7 @@ impl NodeCore {
                 self.shard.pending.silences.end(node);
                 self.shard.handoff.on_alive(node, now.instant);
                 self.send_ping(node, now, effects);
+                self.probe(node, now, effects);
                 self.with_fences(now, effects, |fences, turn| fences.ask(node, turn));
             }
             Event::PeerDisconnected { node } => self.on_peer_lost(node, now, effects),
@@ -261,6 +262,9 @@ impl NodeCore {
         self.advance_sweeps(now, effects);
         self.advance_membership(now, effects);
         self.finish_event(now, effects);
+        let disk_watch = &mut self.shard.pending.storage.disk_watch;
+        disk_watch.measure(now.instant);
+        self.cluster.process.is_disk_slow = disk_watch.slow_ms().is_some();
     }
 
     /// Reports finished exchanges and transfers (all data that a peer held of a virtual node is durable here) to

@@ -9,6 +9,7 @@
 #[cfg(test)]
 pub(crate) mod bench;
 pub(crate) mod closed_time;
+pub(crate) mod costly;
 pub(crate) mod disk_watch;
 pub(crate) mod expiry;
 pub(crate) mod in_flight;
@@ -198,6 +199,12 @@ impl Turn<'_> {
                 self.outbox.pending.throttles.on_answered(
                     (connection, request),
                     &response,
+                    self.now.instant,
+                );
+                self.outbox.pending.costly.on_answered(
+                    (connection, request),
+                    &response,
+                    self.cluster,
                     self.now.instant,
                 );
                 // After the quota is charged, because the whole value was read.

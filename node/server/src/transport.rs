@@ -82,7 +82,7 @@ use quoit_certificates::material::{TlsError, TlsMaterial};
 use quoit_core::event::ConnectionId;
 use quoit_core::peer::{Class, KIND_GOSSIP, PeerHello, PeerMessage};
 use quoit_protocol::frame::{SHARED_STREAM_BODY_BYTES_MAX, put_frame};
-use quoit_protocol::{ClientResponse, FailureCode};
+use quoit_protocol::{ClientResponse, Failure, FailureCode};
 use quoit_quic::{Distance, RECEIVED_PACKET_BYTES_MAX};
 use quoit_revocation::RevokedSerials;
 use quoit_ring::{ClusterId, NodeId, ShardCount, ShardId};
@@ -97,10 +97,11 @@ pub use tls::check_material;
 pub use waiting_room::{Question, WaitingRoom};
 
 use crate::log_target;
-use closing::{Close, NOT_READING};
+use closing::Close;
 use dialling::Dialler;
 use finding::Finder;
 use inbox::Inbox;
+use limits::SMALL_ANSWER_BYTES_MAX;
 use outbox::PutResult;
 use shared::Shared;
 use stats::add;
@@ -307,8 +308,31 @@ impl Transport {
         });
     }
 
+    /// Replaces the large answer to a read by a refusal, if its client has too much to read already.
+    pub fn shed_read(&self, connection: ConnectionId, message: &mut ClientResponse) {
+        use ClientResponse as R;
+        let is_read = matches!(
+            message,
+            R::Got(_)
+                | R::Page(_)
+                | R::IndexPage(_)
+                | R::SpanPage(_)
+                | R::KeyPage(_)
+                | R::PastPage(_)
+        );
+        if is_read
+            && message.step_size(0) > SMALL_ANSWER_BYTES_MAX
+            && self
+                .shared()
+                .client(connection)
+                .is_some_and(|it| !it.foreground.has_room_for_reads())
+        {
+            *message = no_room(false).into();
+        }
+    }
+
     /// Queues an answer for a client, to be sent with the next [`Transport::flush`]. If the client is gone,
-    /// the answer is dropped and counted. If the client's queue is full, the client is disconnected.
+    /// the answer is dropped and counted. If the client's queue is full, a failure takes the place of a large answer.
     pub fn send_client(&self, connection: ConnectionId, request: u64, message: &ClientResponse) {
         let shared = self.shared();
         let Some(link) = shared.client(connection) else {
@@ -320,15 +344,16 @@ impl Transport {
         }
         let put = shared.put(&link.foreground, |it| it.put(|buffer| message.put(request, buffer)));
         if put == PutResult::Full {
-            add(&shared.counters.cut_off, 1);
-            let address = link.address;
-            let waiting = shared.limits.queued_bytes_max;
-            tracing::warn!(
-                target: log_target::TRANSPORT,
-                ?connection, %address, waiting, "disconnected a client that does not read its answers"
-            );
-            Close::NotReading.close(&link.connection, NOT_READING);
-            shared.remove_client(connection);
+            // The node reads no further request of this client meanwhile, so these frames are few.
+            let mut frame = BytesMut::new();
+            message.put(request, &mut frame);
+            if frame.len() > SMALL_ANSWER_BYTES_MAX {
+                frame.clear();
+                ClientResponse::from(no_room(true)).put(request, &mut frame);
+            }
+            shared.put(&link.foreground, |it| {
+                it.put_beyond_limit(|buffer| buffer.extend_from_slice(&frame))
+            });
         }
     }
 
@@ -429,6 +454,12 @@ impl Transport {
 /// The index of the shard to whose endpoint a client is connected.
 pub(crate) fn shard_of(connection: ConnectionId) -> usize {
     (connection.0 >> shared::SHARD_SHIFT) as usize
+}
+
+/// The failure in place of an answer for which the client's queue has no room.
+fn no_room(unknown: bool) -> Failure {
+    let reason = "more answers wait for this client than it reads in time: ask for fewer at once";
+    Failure { unknown, ..quoit_core::operation::not_done(FailureCode::Overloaded, reason) }
 }
 
 /// Whether the request was rejected before any work was done for it.

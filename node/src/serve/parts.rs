@@ -111,6 +111,8 @@ pub(super) fn core_config(
         operations_max: config.limits.in_flight_max,
         unacknowledged_writes_max: UNACKNOWLEDGED_WRITES_MAX,
         operations_per_client_max: config.limits.in_flight_per_client_max,
+        // These answers may all pass the queue of one peer, beside other messages.
+        answers_bytes_max: config.limits.memory.queued / 2,
         clock_offset_ms_max: config.clock.offset_bound_ms,
         repair_interval_ms: config.repair.interval_ms,
         repair_bytes_per_second: config.repair.bytes_per_second,

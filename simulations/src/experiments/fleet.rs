@@ -131,8 +131,14 @@ fn encoded_bytes(put: impl FnOnce(&mut BytesMut)) -> f64 {
 /// The size of the ping that each member sends to each other one every second.
 fn ping_bytes(record: &ClusterRecord) -> f64 {
     let (wall, life) = (WallTime(1 << 40), Some(Default::default()));
-    let ping =
-        Ping { wall, time: HybridTime::at(wall), epoch: record.epoch, life, remembered: life };
+    let ping = Ping {
+        is_disk_slow: false,
+        wall,
+        time: HybridTime::at(wall),
+        epoch: record.epoch,
+        life,
+        remembered: life,
+    };
     encoded_bytes(|buffer| PeerMessage::from(ping).put(0, buffer))
 }
 

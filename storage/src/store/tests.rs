@@ -3,6 +3,7 @@
 mod cleanup;
 mod compare;
 mod damage;
+mod dead_runs;
 mod derived;
 mod distrust;
 mod faults;

@@ -32,6 +32,7 @@ mod traces;
 mod transactions;
 mod unknown_writes;
 mod versions;
+mod vigil;
 mod watches;
 
 const SECOND: u64 = 1_000_000;
@@ -92,8 +93,11 @@ impl World {
             own_node: None,
             datacenter: None,
         };
+        let mut session = Session::new(configuration, Seed(3, 4));
+        // The nodes of most tests run, so the session need not look at them. With this, it never sets that timer.
+        session.is_vigilant = true;
         Self {
-            session: Session::new(configuration, Seed(3, 4)),
+            session,
             now: Instant(SECOND),
             operation_last: 0,
             retry: Retry::default(),
@@ -112,6 +116,12 @@ impl World {
             world.open(node, node, members);
         }
         world
+    }
+
+    /// Lets the session look for nodes that have stopped responding.
+    fn vigilant(mut self) -> Self {
+        self.session.is_vigilant = false;
+        self
     }
 
     fn handle(&mut self, event: Event) -> Vec<Effect> {

@@ -179,6 +179,7 @@ fn prepare_task(
     Ok(RegisterTask::Prepare(Box::new(PrepareTask {
         owner: owner.into(),
         patience_ms,
+        queues_until: turn.instant().plus_ms(routed.deadline.ms_since(turn.instant()) / 2),
         returns_old,
         step,
     })))

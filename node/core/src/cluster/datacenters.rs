@@ -13,6 +13,11 @@ impl Cluster {
         record.is_some_and(|it| it.datacenter(node) != it.datacenter(self.config.node))
     }
 
+    /// Whether there are several datacenters, which count separately.
+    pub(crate) fn has_far_nodes(&self) -> bool {
+        self.consensus.current().is_some_and(|it| it.is_separate() && it.datacenters().len() > 1)
+    }
+
     /// The datacenter of this node; empty without a record.
     pub(crate) fn near(&self) -> &str {
         let record = self.consensus.current();

@@ -89,7 +89,7 @@ pub struct RecordConsensus<O> {
     current_hash: u64,
     /// Whether `current` has a `register` table. Each answer to a forwarded request depends on this.
     has_registers: bool,
-    /// Decided records that are being saved, oldest first. The first one comes into force when its save returns.
+    /// Decided records that are to be saved, oldest first. The first one is being saved, and comes into force when that returns.
     adopting: VecDeque<ClusterRecord>,
     /// A decided record that this node must not follow before its store has begun a new era.
     after_era: Option<AfterEra>,
@@ -483,12 +483,22 @@ impl<O: Clone> RecordConsensus<O> {
     }
 
     fn save_record(&mut self, record: ClusterRecord, effects: &mut Effects) {
-        if self.has_disk {
-            let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(&record) };
+        // A slow disk would fall ever further behind. But a client that waits here needs the very version of its change.
+        if self.changes.is_empty() {
+            self.adopting.truncate(1);
+        }
+        self.adopting.push_back(record);
+        if self.adopting.len() == 1 {
+            self.save_oldest(effects);
+        }
+    }
+
+    fn save_oldest(&self, effects: &mut Effects) {
+        if let Some(record) = self.adopting.front().filter(|_| self.has_disk) {
+            let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(record) };
             let tag = Tag::Core(CoreTask::Record);
             effects.push(Effect::ToStorage { tag, request, until: None });
         }
-        self.adopting.push_back(record);
     }
 
     /// Whether a decided record waits although there is no disk to save it on.
@@ -505,6 +515,7 @@ impl<O: Clone> RecordConsensus<O> {
         effects: &mut Effects,
     ) {
         let Some(record) = self.adopting.pop_front() else { return };
+        self.save_oldest(effects);
         if let Err(reason) = result {
             effects.push(Effect::Note(format!("the cluster record cannot be saved: {reason}")));
             return;

@@ -91,6 +91,8 @@ const PAUSE_MS_FIRST: u64 = 1;
 const PAUSE_MS_MAX: u64 = 64;
 /// Takes the place of [`PAUSE_MS_MAX`] for attempts that take long.
 const SLOW_PAUSE_MS_MAX: u64 = 4_000;
+/// How long a round waits for the lease before it leaves its requests to other coordinators.
+const LEASE_WAIT_MS: u64 = 250;
 /// Longest time for which a node leaves a rebuild to its rivals, for each replica of the key.
 const YIELD_MS: u64 = 5_000;
 
@@ -492,7 +494,8 @@ impl RegisterOperation {
         }
         self.wake_at = None;
         match self.step {
-            Step::Lease | Step::Hold => Progress::Continue,
+            Step::Lease => self.on_lease_late(turn),
+            Step::Hold => Progress::Continue,
             Step::Pause => self.begin_attempt(turn, lent),
             Step::Promises | Step::Acceptance => self.repeat(turn, lent),
         }

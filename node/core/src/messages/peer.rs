@@ -310,6 +310,9 @@ pub struct Ping {
     pub life: Option<Life>,
     /// What the sender remembers of the receiver's life.
     pub remembered: Option<Life>,
+    /// Whether the sender's disk is slow. Members of the previous release are not told.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_disk_slow: bool,
 }
 
 /// Asks whether a peer still runs. Answered at once by [`Echo`]. Members of the previous release do not know it.

@@ -1,5 +1,7 @@
 //! Handlers for the requests of clients.
 
+use std::sync::Arc;
+
 use quoit_protocol::past::ReadPast;
 use quoit_protocol::rights::Rights;
 use quoit_protocol::share::SHARE_IS_USED;
@@ -19,13 +21,14 @@ use crate::messages::operation::{OperationId, Origin, Progress, not_done};
 use crate::observer::trace::TracedRequest;
 use crate::shard::operations::Operation;
 use crate::time::Now;
+use crate::turn::costly::{Admission, Asked};
 
 impl NodeCore {
     /// Begins a client's request. The client's rights were checked before.
     pub(super) fn on_client(
         &mut self,
         client: ClientRequestId,
-        rights: &Rights,
+        rights: Arc<Rights>,
         message: ClientRequest,
         now: Now,
         effects: &mut Effects,
@@ -42,15 +45,68 @@ impl NodeCore {
             // A refused request counts too: background work must yield most when clients overload the node.
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
-            let refused = refused.or_else(|| self.share_refusal(rights, now));
+            let refused = refused.or_else(|| self.share_refusal(&rights, now));
             let refused = refused.or_else(|| self.table_refusal(head.table, &message));
-            let refused = refused.or_else(|| self.quota_refusal(client, &message, rights, now));
+            let refused = refused.or_else(|| self.quota_refusal(client, &message, &rights, now));
             if let Some(failure) = refused {
                 return turn!(self, now, effects).refuse(origin, failure);
             }
             // Before the operation begins, because it may answer at once, and the answer ends this count.
             self.shard.pending.in_flight.begin(rights.tenant(), connection, request);
         }
+        let asked = Asked { client, rights, message };
+        if let Some(admission) = self.shard.pending.costly.admit(asked, &self.cluster, now.instant)
+        {
+            self.follow_admission(admission, now, effects);
+        }
+    }
+
+    pub(super) fn follow_admission(
+        &mut self,
+        admission: Admission,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        match admission {
+            Admission::Begin(Asked { client, rights, message }) => {
+                self.begin_request(client, &rights, message, now, effects)
+            }
+            Admission::Refuse(asked) => self.refuse_costly([asked], now, effects),
+        }
+    }
+
+    /// Refuses requests for which their pool has had no room.
+    pub(super) fn refuse_costly(
+        &mut self,
+        refused: impl IntoIterator<Item = Asked>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        for Asked { client, message, .. } in refused {
+            let (what, unknown) = match message {
+                ClientRequest::Transact(it) => ("transactions", it.is_repeated && it.writes()),
+                _ => ("reads with large answers", false),
+            };
+            let reason = format!(
+                "this node has as many {what} in progress as it can finish in time: try again later"
+            );
+            let retry_after_ms = self.shard.pending.overload_backoff.on_refused(now.instant);
+            let failure =
+                Failure { unknown, retry_after_ms, ..not_done(FailureCode::Overloaded, reason) };
+            self.refuse_client(client, failure, now, effects);
+        }
+    }
+
+    fn begin_request(
+        &mut self,
+        client: ClientRequestId,
+        rights: &Rights,
+        message: ClientRequest,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let (connection, request) = client;
+        let origin = Origin::Client { connection, request };
         match message {
             ClientRequest::Hello(hello) => {
                 let turn = turn!(self, now, effects);
@@ -157,6 +213,18 @@ impl NodeCore {
             }
             ClientRequest::ExportSpan(span) => self.on_export_span(origin, *span, now, effects),
         }
+    }
+
+    /// Ends the requests that still wait for a client that is gone.
+    pub(super) fn on_client_closed(
+        &mut self,
+        connection: ConnectionId,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+        let waiting = self.shard.pending.costly.take_of(connection);
+        self.refuse_costly(waiting, now, effects);
     }
 
     pub(super) fn refuse_client(

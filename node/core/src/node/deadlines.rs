@@ -115,6 +115,10 @@ impl NodeCore {
                 self.on_scan_read(request, response, now, effects);
             } else if let Some(message) = self.shard.pending.own_messages.pop_front() {
                 self.on_own_message(message, now, effects);
+            } else if let Some(ready) =
+                self.shard.pending.costly.take_ready(&self.cluster, now.instant)
+            {
+                self.follow_admission(ready, now, effects);
             } else {
                 break;
             }

@@ -31,7 +31,7 @@ macro_rules! duties {
 
 // In the order in which they take their turns. Those from `AntiEntropy` to `Settling` repair.
 duties! {
-    Operations, KeyQueues, UnacknowledgedWrites, Relays, Vigil,
+    Operations, KeyQueues, CostlyRequests, UnacknowledgedWrites, Relays, Vigil,
     Publishers, Watches, DueKeys, SyncedTables, StateTasks, Intents, Transactions,
     Record, Holds, KeptTables, Continuity,
     AntiEntropy, Membership, Sweeps, Scrub, Cleanup, Handoff, Transfers, Settling,
@@ -71,6 +71,7 @@ impl NodeCore {
             Duty::KeyQueues => shard.key_queues.next_deadline(),
             Duty::UnacknowledgedWrites => shard.unacknowledged_writes.next_deadline(),
             Duty::Relays => shard.pending.relays.next_deadline(),
+            Duty::CostlyRequests => shard.pending.costly.next_deadline(),
             Duty::Vigil => shard.pending.vigil.look_at,
             Duty::Publishers => shard.publishers.next_deadline(),
             Duty::Watches => shard.watches.next_deadline(),
@@ -104,7 +105,8 @@ impl NodeCore {
         // Most duties also follow changes of the record here, so they get every tick.
         let only_when_due = matches!(
             duty,
-            Duty::Vigil
+            Duty::CostlyRequests
+                | Duty::Vigil
                 | Duty::Holds
                 | Duty::KeptTables
                 | Duty::Scrub
@@ -133,6 +135,10 @@ impl NodeCore {
             Duty::Relays => {
                 let unanswered = self.shard.pending.relays.on_deadline(now.instant);
                 relays::ask_unanswered(unanswered, &mut turn!(self, now, effects));
+            }
+            Duty::CostlyRequests => {
+                let late = self.shard.pending.costly.take_late(now.instant);
+                self.refuse_costly(late, now, effects);
             }
             Duty::Vigil => self.look_at_awaited(now, effects),
             Duty::Publishers => self.shard.publishers.on_deadline(turn),
@@ -206,6 +212,7 @@ impl NodeCore {
             Duty::Transfers => self.wake_membership(now),
             // These ask no peer, ask through operations, or ask again at their next deadline.
             Duty::KeyQueues
+            | Duty::CostlyRequests
             | Duty::Vigil
             | Duty::Publishers
             | Duty::Watches

@@ -301,6 +301,8 @@ impl NodeCore {
         self.cluster.liveness.set_stopped(from, false);
         self.cluster.liveness.on_clock(from, ping.wall, now.instant);
         self.cluster.liveness.on_epoch(from, ping.epoch);
+        self.cluster.liveness.set_disk_slow(from, ping.is_disk_slow);
+        self.cluster.epochs.note(ping.epoch, now.instant);
         if ping.epoch <= self.cluster.consensus.epoch() {
             self.cluster.liveness.on_agreement(from);
         }
@@ -319,6 +321,8 @@ impl NodeCore {
             epoch: self.cluster.consensus.epoch(),
             life: self.cluster.continuity.life(),
             remembered: self.cluster.continuity.life_of(to),
+            is_disk_slow: self.cluster.process.is_disk_slow
+                && !self.cluster.liveness.is_previous(to),
         };
         effects.push(Effect::ToPeer { to, request: 0, message: message.into() });
     }

@@ -111,7 +111,10 @@ impl NodeCore {
     /// Number of operations in progress, and of requests that wait for one.
     pub fn operation_count(&self) -> usize {
         let waiting = self.shard.key_queues.waiting() + self.shard.register_keys.intents.waiting();
-        self.shard.operations.len() + self.shard.transactions.len() + waiting
+        self.shard.operations.len()
+            + self.shard.transactions.len()
+            + waiting
+            + self.shard.pending.costly.waiting()
     }
 
     /// The part of [`NodeCore::operation_count`] that takes the room of clients. Feeds and indexes have room of their own.

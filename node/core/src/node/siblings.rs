@@ -32,7 +32,7 @@ impl NodeCore {
                 self.on_request(client, message, rights, now, effects);
             }
             Content::ClientClosed(connection) => {
-                self.shard.watches.on_client_closed(connection, &mut turn!(self, now, effects));
+                self.on_client_closed(connection, now, effects);
             }
             Content::Request(job, request, asked) => {
                 let origin = Origin::Own { shard: from, job, request };
@@ -77,7 +77,7 @@ impl NodeCore {
             return turn!(self, now, effects).write_to(to, content);
         }
         match rights.forbid(&message, self.record()) {
-            None => self.on_client(client, &rights, message, now, effects),
+            None => self.on_client(client, rights, message, now, effects),
             Some(reason) => {
                 let failure = not_done(FailureCode::Forbidden, reason);
                 self.refuse_client(client, failure, now, effects);

@@ -97,6 +97,12 @@ impl NodeCore {
             (true, true) => "serving",
         };
         problems.extend(self.observer.notices.space_problem.clone());
+        problems.extend(self.shard.pending.storage.disk_watch.slow_ms().map(|took_ms| {
+            format!(
+                "the disk is slow: a write takes {took_ms} ms; the other replicas answer in its place, but requests \
+                 that need this one wait, so check the disk and what else uses it"
+            )
+        }));
         problems.extend(self.shard.scrub.read_problem(&figures.read_errors, now.instant));
         problems.extend(self.observer.notices.lost_stand_ins.clone());
         problems.extend(self.reload_problem());

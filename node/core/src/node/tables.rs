@@ -22,7 +22,8 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if let Some(failure) = self.version_refusal(&change.change) {
+        let lag = self.cluster.lag_refusal(self.cluster.consensus.members(), now.instant);
+        if let Some(failure) = lag.or_else(|| self.version_refusal(&change.change)) {
             return self.refuse_client(from, failure, now, effects);
         }
         // The table must not wait for an upgrade. The record then cannot say who has chosen N.
@@ -144,6 +145,9 @@ impl NodeCore {
                 .transactions
                 .on_new_record(&mut self.shard.dots, &mut turn!(self, now, effects));
             self.share_record(now, effects);
+            // Peers pass over a node that does not announce the new epoch soon.
+            self.cluster.epochs.note(self.epoch(), now.instant);
+            self.send_pings(now, effects);
         }
         self.on_member_events(&events, now, effects);
         let mut turn = turn!(self, now, effects);

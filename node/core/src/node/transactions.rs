@@ -23,7 +23,8 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let unknown = transact.is_repeated && transact.writes();
-        let problem = self.coordination_problem().filter(|_| !transact.is_read_only());
+        let lag = || self.cluster.lag_refusal(self.cluster.consensus.members(), now.instant);
+        let problem = self.coordination_problem().or_else(lag).filter(|_| !transact.is_read_only());
         let mut turn = turn!(self, now, effects);
         let mut written =
             transact.steps.iter().filter(|it| it.work.writes() && !transact.is_repeated);

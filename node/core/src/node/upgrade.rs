@@ -23,9 +23,7 @@ impl NodeCore {
     pub(super) fn upgrade_refusal(&self, things: &str, thing: &str) -> Option<Failure> {
         let record = self.record().filter(|record| !record.is_upgraded())?;
         let (own, liveness) = (self.cluster.own(), &self.cluster.liveness);
-        let is_upgraded = |node: NodeId| {
-            liveness.is_connected(node) && liveness.of_previous_release().all(|it| it != node)
-        };
+        let is_upgraded = |node: NodeId| liveness.is_connected(node) && !liveness.is_previous(node);
         let mut members = self.cluster.consensus.members();
         let node = members.find(|it| *it != own && !record.is_dead(*it) && !is_upgraded(*it))?;
         Some(if liveness.is_connected(node) {

@@ -15,15 +15,11 @@ impl NodeCore {
         let mut awaited = BTreeSet::new();
         self.shard.operations.add_awaited(&mut awaited);
         awaited.extend(self.shard.register_keys.intents.awaited());
-        let liveness = &self.cluster.liveness;
-        // A member of the previous release knows no probes.
-        let knows_probes = |node: NodeId| liveness.of_previous_release().all(|it| it != node);
-        awaited.retain(|node| liveness.is_connected(*node) && knows_probes(*node));
+        awaited.retain(|node| self.knows_probes(*node));
         let findings = self.shard.pending.vigil.look(&awaited, &self.cluster, now.instant);
         for to in findings.to_probe {
             self.shard.pending.silences.on_asked(to, now.instant);
-            let message = Probe { sent_us: now.instant.0 }.into();
-            effects.push(Effect::ToPeer { to, request: 0, message });
+            self.probe(to, now, effects);
         }
         for node in findings.silent {
             for id in self.shard.operations.ids() {
@@ -33,5 +29,18 @@ impl NodeCore {
             }
             self.shard.register_keys.intents.on_peer_lost(node, &mut turn!(self, now, effects));
         }
+    }
+
+    /// Also sent on each new connection, to learn its round trip.
+    pub(super) fn probe(&self, to: NodeId, now: Now, effects: &mut Effects) {
+        if self.knows_probes(to) {
+            let message = Probe { sent_us: now.instant.0 }.into();
+            effects.push(Effect::ToPeer { to, request: 0, message });
+        }
+    }
+
+    fn knows_probes(&self, node: NodeId) -> bool {
+        let liveness = &self.cluster.liveness;
+        liveness.is_connected(node) && !liveness.is_previous(node)
     }
 }

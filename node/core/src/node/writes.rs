@@ -75,9 +75,12 @@ impl NodeCore {
                     turn.cluster.is_reachable(node)
                         && turn.cluster.may_coordinate(node, routed.level)
                 }));
-        // The client may reach no other node, so a node whose disk hangs or has failed passes its writes on.
+        // The client may reach no other node, so a node whose disk hangs or has failed passes its writes on. With a slow
+        // disk, it could not finish them after a change of the owners.
         let has_stopped = turn.cluster.continuity.stop_reason().is_some();
-        let passes_on = (turn.outbox.is_disk_hanging() || has_stopped)
+        let passes_on = (turn.outbox.is_disk_hanging()
+            || turn.cluster.has_slower_disk(own, tally.old_list())
+            || has_stopped)
             && matches!(origin, Origin::Client { .. })
             && tally.old_list().any(|node| {
                 node != own

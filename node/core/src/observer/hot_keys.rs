@@ -245,6 +245,19 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_is_hot_although_none_of_its_keys_is() {
+        let mut hot = HotKeys::default();
+        for number in 0..20_000_u64 {
+            let row = StoredKey::new(Token(7), TableId(1), b"queue", &number.to_be_bytes());
+            hot.note(&row.unwrap(), true, Instant(number * 100));
+            hot.note(&key(number + 1), false, Instant(number * 100));
+        }
+        let hottest = hot.hottest(vnodes(), Instant(2_000_000));
+        assert_eq!(names(&hottest), ["queue"]);
+        assert!(hottest[0].key.key.sort.is_empty(), "{hottest:?}");
+    }
+
+    #[test]
     fn hot_keys_are_found_among_a_million_and_their_rates_are_near() {
         let mut hot = HotKeys::default();
         // 100,000 a second for 20 s; keys 1, 2 and 3 get 10, 5 and 2.5 % of them.

@@ -14,7 +14,7 @@ use quoit_storage::layout::StoredKey;
 use quoit_storage::version::{Dot, Intent, Try};
 
 use super::key_queues::KeyRequest;
-use crate::coordinator::register::{ROUND_EDITS_BYTES_MAX, RegisterRequest};
+use crate::coordinator::register::{ROUND_EDITS_BYTES_MAX, RegisterRequest, RegisterTask};
 use crate::messages::operation::not_done;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -23,6 +23,8 @@ use crate::turn::own_requests::OwnMessage;
 
 /// Maximum number of requests that wait for one key.
 const WAITING_MAX: usize = 256;
+/// Number of prepares at the head of a key's queue that wait until their deadlines.
+const NEXT_PREPARES: usize = 2;
 /// Longest wait for a release, in milliseconds. A later due time comes from a wrong clock.
 pub(crate) const WAIT_MS_MAX: u64 = 8_000;
 /// The wait for an intent with such a due time. The wait begins anew once no request waits, so it must be shorter than usual deadlines.
@@ -230,7 +232,21 @@ impl HeldKey {
             |asked: &KeyRequest| asked.request.task.preparing_try().map(|it| it.priority);
         let place = self.waiting.partition_point(|other| priority(other) <= priority(&asked));
         self.waiting.insert(place, asked);
+        self.refuse_overdue_prepares(turn);
         self.refuse_if_stuck(turn);
+    }
+
+    /// Bounds the queue of a busy key by waiting time. A call that waited longer would hold its other keys in vain, and would end
+    /// as unknown.
+    fn refuse_overdue_prepares(&mut self, turn: &mut Turn<'_>) {
+        let (now, mut place) = (turn.instant(), 0);
+        let is_overdue = |request: &RegisterRequest| {
+            let RegisterTask::Prepare(prepare) = &request.task else { return false };
+            place += 1;
+            place > NEXT_PREPARES && prepare.queues_until <= now
+        };
+        let reason = "more transactions want a key than it can serve in time: try again later";
+        self.refuse_if(is_overdue, &not_done(FailureCode::Overloaded, reason), turn);
     }
 
     /// Refuses all requests if the intent is to be resolved, and cannot be. At their deadlines, no client would hear the reason any more.
@@ -259,7 +275,7 @@ impl HeldKey {
 
     fn refuse_if(
         &mut self,
-        is_refused: impl Fn(&RegisterRequest) -> bool,
+        mut is_refused: impl FnMut(&RegisterRequest) -> bool,
         failure: &Failure,
         turn: &mut Turn<'_>,
     ) {

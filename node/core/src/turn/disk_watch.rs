@@ -1,14 +1,19 @@
-//! Notices that the disk hangs. Such a disk reports no error, and its node still answers pings. So clients and peers would
+//! Notices that the disk hangs or is slow. Such a disk reports no error, and its node still answers pings. So clients and peers would
 //! go on choosing the node, and their writes would wait there until their deadlines.
 //!
 //! One request to the thread that writes is watched at a time. An idle node has such requests too, because it extends
 //! the lease of hybrid time every few seconds.
 
 use crate::event::{StorageAnswer, StorageRequest, Tag};
+use crate::time::Instant;
 
 /// Number of checks without an answer from which on the disk counts as hanging. There is a check each second. Checks are
 /// counted in place of time, so that a process that was paused does not blame its disk.
 const CHECKS_MAX: u8 = 4;
+/// Duration from which a commit is slow.
+const SLOW_MS: u64 = 250;
+/// Number of slow commits in a row from which the disk counts as slow.
+const SLOW_COMMITS_MIN: u8 = 3;
 
 /// What a node whose disk hangs tells clients, peers and operators.
 pub(crate) const DISK_HANGS: &str = "the disk hangs: it has completed no write for several seconds; until it answers, \
@@ -38,6 +43,12 @@ pub(crate) struct DiskWatch {
     watched: Option<Tag>,
     /// Number of checks since that request, or since the last answer of the thread.
     checks: u8,
+    /// Since when this node waits for the next answer of the thread.
+    waits_since: Option<Instant>,
+    /// Whether the present event has such an answer, and whether that is for a change.
+    answer: Option<bool>,
+    /// Number of slow commits in a row, and the duration of the last one in milliseconds.
+    slow: (u8, u64),
 }
 
 impl DiskWatch {
@@ -53,15 +64,46 @@ impl DiskWatch {
         match answer {
             // These come without a sync, and may have the tag of the watched request.
             StorageAnswer::Prepared(_) | StorageAnswer::Found(_) => {}
-            _ if self.watched == Some(tag) => *self = Self::default(),
+            _ if self.watched == Some(tag) => {
+                self.watched = None;
+                self.on_progress(answer);
+            }
             // The watched request waits in a long queue, but the disk works.
             StorageAnswer::Applied(_)
             | StorageAnswer::AppliedMany(_)
-            | StorageAnswer::Promised(..) => {
-                self.checks = 0;
-            }
+            | StorageAnswer::Promised(..) => self.on_progress(answer),
             _ => {}
         }
+    }
+
+    fn on_progress(&mut self, answer: &StorageAnswer) {
+        let is_change = matches!(
+            answer,
+            StorageAnswer::Applied(_) | StorageAnswer::AppliedMany(_) | StorageAnswer::Saved(_)
+        );
+        (self.checks, self.answer) = (0, Some(is_change));
+    }
+
+    /// Call this at the end of each event.
+    pub(crate) fn measure(&mut self, now: Instant) {
+        // The answers of one commit come at the same instant.
+        if let Some(is_change) = self.answer.take()
+            && let Some(since) = self.waits_since.take_if(|since| *since < now)
+        {
+            match now.ms_since(since) {
+                took_ms @ SLOW_MS.. => self.slow = (self.slow.0.saturating_add(1), took_ms),
+                _ if is_change => self.slow = (0, 0),
+                // Promises need no sync.
+                _ => {}
+            }
+        }
+        self.waits_since = self.watched.and(self.waits_since.or(Some(now)));
+    }
+
+    /// How long a commit takes, in milliseconds, if the disk is slow.
+    pub(crate) fn slow_ms(&self) -> Option<u64> {
+        let (count, took_ms) = self.slow;
+        (count >= SLOW_COMMITS_MIN).then_some(took_ms)
     }
 
     /// Call this once a second.

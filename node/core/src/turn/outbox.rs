@@ -12,6 +12,7 @@ use quoit_ring::{HybridClock, NodeId, Placement, TableId, Token, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
 use super::closed_time::ClosedTime;
+use super::costly::CostlyRequests;
 use super::in_flight::InFlight;
 use super::overload_backoff::OverloadBackoff;
 use super::own_requests::{OwnMessage, OwnMessages, OwnRequest};
@@ -41,6 +42,7 @@ pub(crate) struct Outbox<'a> {
 pub(crate) struct Pending {
     // With clients.
     pub(crate) in_flight: InFlight,
+    pub(crate) costly: CostlyRequests,
     pub(crate) overload_backoff: OverloadBackoff,
     pub(crate) throttles: Throttles,
     /// The gets that want only some bytes of their values, each with the token of its key.

@@ -50,8 +50,9 @@ impl Vigil {
     }
 
     pub(crate) fn on_echo(&mut self, from: NodeId, round_trip_ms: u64) {
-        let last = self.round_trips_ms.entry(from).or_default();
-        *last = [last[1], round_trip_ms.min(USUAL_MS_MAX)];
+        let round_trip_ms = round_trip_ms.min(USUAL_MS_MAX);
+        let last = self.round_trips_ms.entry(from).or_insert([round_trip_ms; 2]);
+        *last = [last[1], round_trip_ms];
     }
 
     /// How long a peer may leave a request unanswered before it counts as silent.

@@ -42,7 +42,14 @@ pub const VALUE: Bytes = Bytes::from_static(b"value");
 pub const CONTINUITY: Tag = Tag::Core(CoreTask::Continuity);
 
 pub fn ping() -> Ping {
-    Ping { wall: WALL, time: HybridTime::ZERO, epoch: Epoch(1), life: None, remembered: None }
+    Ping {
+        is_disk_slow: false,
+        wall: WALL,
+        time: HybridTime::ZERO,
+        epoch: Epoch(1),
+        life: None,
+        remembered: None,
+    }
 }
 
 /// A coordinator's request to read the key without out-of-line values.
@@ -130,8 +137,8 @@ impl Bench {
         for node in [NodeId(2), NodeId(3)] {
             assert_eq!(
                 bench.handle(Event::PeerConnected { node, version: PEER_VERSION }).len(),
-                1,
-                "a ping"
+                2,
+                "a ping and a probe"
             );
         }
         bench

@@ -1,5 +1,6 @@
 //! The encoding of the messages between nodes. No bytes from a peer cause a panic.
 
+mod dead_runs;
 mod flags;
 mod holds;
 mod rows;
@@ -294,6 +295,7 @@ fn samples() -> Vec<PeerMessage> {
         Box::new(EditForwarded { edited }).into(),
         Stopped {}.into(),
         Ping {
+            is_disk_slow: false,
             wall: WallTime(8),
             time,
             epoch: Epoch(1),
@@ -304,6 +306,9 @@ fn samples() -> Vec<PeerMessage> {
     ];
     samples.extend(refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal) }.into()));
     samples.extend(tasks::samples());
+    let probe = quoit_core::peer::Probe { sent_us: 7 };
+    samples.extend([probe.clone().into(), quoit_core::peer::Echo(probe).into()]);
+    samples.extend(dead_runs::samples());
     samples.extend(flags::samples());
     samples.extend(holds::samples());
     samples.extend(rows::samples());
@@ -337,6 +342,7 @@ fn every_message_is_decoded_to_itself() {
             .chain(187..=188)
             .chain(191..=195)
             .chain(197..=199)
+            .chain(204..=207)
             .collect(),
         "each kind has a sample here"
     );
@@ -379,6 +385,7 @@ fn a_corrupt_message_never_causes_a_panic() {
 #[test]
 fn the_encoding_of_a_ping_does_not_change() {
     let ping = PeerMessage::from(Ping {
+        is_disk_slow: false,
         wall: WallTime(8),
         time: HybridTime(5),
         epoch: Epoch(1),

@@ -110,6 +110,7 @@ impl EventLoop {
         if owner != self.shard.index() {
             return self.outgoing[owner].push(Post::Answer(connection, request, message));
         }
+        self.transport.shed_read(connection, &mut message);
         self.callers.withhold_events(connection, request, &mut message, self.core.record());
         self.callers.end(connection, request, &message, &self.metrics);
         self.callers.adapt(connection, &mut message);

@@ -2,6 +2,7 @@
 //! of them end.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quinn::{ConnectionError, RecvStream, SendStream};
 use quoit_quic::Shortcut;
@@ -98,6 +99,13 @@ impl Tasks {
         let shared = Arc::clone(&self.shared);
         let reading = read_large_streams(Arc::clone(&self.link), shared, self.from);
         self.set.spawn(reading);
+        if let Origin::Client { .. } = self.from {
+            let (outbox, time) = (
+                Arc::clone(&self.link.foreground),
+                Duration::from_millis(self.shared.limits.unread_ms_max),
+            );
+            self.set.spawn(async move { outbox.until_unread(time).await });
+        }
         let ending = loop {
             tokio::select! {
                 error = connection.closed() => break error,

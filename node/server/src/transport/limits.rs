@@ -58,9 +58,10 @@ pub(super) const CLIENT_INBOUND_BYTES_MAX: usize = 1 << 20;
 /// The node stops reading from a client when more than [`Limits::queued_bytes_max`] divided by this wait to
 /// be sent to it. The client has to read its answers first.
 pub(super) const UNREAD_SHARE: usize = 16;
-/// How long a paused client may go without reading anything. Then it is disconnected, because its answers
-/// hold memory.
-pub(super) const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default of `unread_ms_max`.
+const UNREAD_MS_MAX: u64 = 30_000;
+/// Maximum size of an answer that is queued for a client although its queue is full.
+pub(super) const SMALL_ANSWER_BYTES_MAX: usize = 1 << 10;
 /// How long the other side may take to read why it was refused.
 pub(super) const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a replaced connection stays open, so that the requests on it can still be answered.
@@ -120,7 +121,7 @@ pub struct Limits {
     /// Limits of accepted connections.
     pub accept: AcceptLimits,
     /// Maximum number of bytes that wait for one receiver (for a peer: in each traffic class). A client above
-    /// the limit is disconnected, because it does not read. A message for a peer above the limit is dropped,
+    /// the limit gets failures in place of large answers. A message for a peer above the limit is dropped,
     /// as if the connection had been lost. One message may exceed the limit.
     pub queued_bytes_max: usize,
     /// Number of bytes that wait for all receivers, above which each receiver may have only a hundredth of
@@ -135,6 +136,9 @@ pub struct Limits {
     pub large_bytes_max: usize,
     /// How long a client's connection may be silent before it is closed.
     pub client_idle_ms_max: u64,
+    /// How long a paused client may go without reading anything. Then it is disconnected, because its answers
+    /// hold memory.
+    pub unread_ms_max: u64,
     /// How long a peer may be silent before its connection counts as lost.
     pub peer_idle_ms_max: u64,
     /// How often an idle connection to a peer sends a packet to stay alive.
@@ -156,6 +160,7 @@ impl Default for Limits {
             inbound_bytes_max: 64 << 20,
             large_bytes_max: 256 << 20,
             client_idle_ms_max: 30_000,
+            unread_ms_max: UNREAD_MS_MAX,
             peer_idle_ms_max: 2_500,
             peer_keep_alive_ms: 500,
             redial_ms_min: 50,

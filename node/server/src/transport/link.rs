@@ -12,7 +12,6 @@ use tokio::time::sleep;
 
 use super::admission::Source;
 use super::allowance::{Allowance, REFUSAL_COST};
-use super::closing::Fault;
 use super::limits::client_receive_window;
 use super::outbox::Outbox;
 
@@ -83,9 +82,9 @@ impl Link {
     /// Waits until a client may send its next request: its allowance is not used up, and it has read most of
     /// its answers. While this waits, the node reads nothing from the client's stream, and QUIC's flow
     /// control stops the client. Peers never wait here.
-    pub(super) async fn wait_until_allowed(&self) -> Result<(), Fault> {
+    pub(super) async fn wait_until_allowed(&self) {
         if !self.is_client() {
-            return Ok(());
+            return;
         }
         loop {
             let wait = self.allowance.wait(Instant::now());
@@ -94,7 +93,7 @@ impl Link {
             }
             sleep(wait).await;
         }
-        self.foreground.wait_until_read().await
+        self.foreground.wait_until_read().await;
     }
 
     /// Notes a key operation. The first one of a client enlarges its receive window, so clients that only

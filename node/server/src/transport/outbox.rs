@@ -5,16 +5,18 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, SendStream, WriteError};
 use quoit_protocol::frame::{HEADER_BYTES, SHARED_STREAM_BODY_BYTES_MAX};
+use quoit_protocol::share::leaves_room;
 use quoit_quic::let_others_run;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::closing::{Close, Fault, NOT_READING};
-use super::limits::{UNREAD_SHARE, UNREAD_TIMEOUT};
+use super::limits::UNREAD_SHARE;
 use super::stats::{Counters, add, sub};
 
 /// Size in bytes at which a chunk of the queue is complete; the next message begins a new one.
@@ -86,19 +88,33 @@ impl Outbox {
 
     /// Appends the frame that `write` encodes.
     pub(super) fn put(&self, write: impl FnOnce(&mut BytesMut)) -> PutResult {
-        self.append(|queue| queue.encode(write))
+        self.append(self.bytes_now_max(), |queue| queue.encode(write))
+    }
+
+    /// Like [`Outbox::put`], also if the queue is full. The caller bounds the size and the number of such frames.
+    pub(super) fn put_beyond_limit(&self, write: impl FnOnce(&mut BytesMut)) -> PutResult {
+        self.append(usize::MAX, |queue| queue.encode(write))
+    }
+
+    /// Whether the answer to a read may be added. Such answers leave half of this queue, and a quarter of all queues, to messages
+    /// that cannot be refused.
+    pub(super) fn has_room_for_reads(&self) -> bool {
+        let total = usize::try_from(self.counters.queued_bytes.load(Ordering::Relaxed))
+            .unwrap_or(usize::MAX);
+        let free = (self.total_bytes_max / 4 * 3).saturating_sub(total);
+        free > 0 && self.bytes() < self.bytes_max / 2 && leaves_room(self.bytes(), free)
     }
 
     /// Appends an encoded frame. Several outboxes may share its bytes.
     pub(super) fn put_encoded(&self, frame: Bytes) -> PutResult {
-        self.append(|queue| queue.push_encoded(frame))
+        self.append(self.bytes_now_max(), |queue| queue.push_encoded(frame))
     }
 
     /// Appends a frame with `push`, which returns the size of the frame.
-    fn append(&self, push: impl FnOnce(&mut Queue) -> usize) -> PutResult {
+    fn append(&self, bytes_max: usize, push: impl FnOnce(&mut Queue) -> usize) -> PutResult {
         let mut queue = self.queue();
         // The limit is checked before the frame is encoded, so one frame may exceed it.
-        if self.bytes() >= self.bytes_now_max() {
+        if self.bytes() >= bytes_max {
             return PutResult::Full;
         }
         let length = push(&mut queue);
@@ -254,20 +270,33 @@ impl Outbox {
         sub(&self.counters.queued_bytes, bytes);
     }
 
-    /// Waits until no more than a sixteenth ([`UNREAD_SHARE`]) of the permitted bytes is queued. Fails if the
-    /// other side takes nothing for [`UNREAD_TIMEOUT`].
-    pub(super) async fn wait_until_read(&self) -> Result<(), Fault> {
+    /// Waits until no more than a sixteenth ([`UNREAD_SHARE`]) of the permitted bytes is queued.
+    pub(super) async fn wait_until_read(&self) {
         loop {
             // Register before looking at the queue, so that no signal is missed in between.
             let progress = self.progress.notified();
-            if self.bytes() <= self.bytes_now_max() / UNREAD_SHARE {
-                return Ok(());
+            if self.is_mostly_read() {
+                return;
             }
-            if timeout(UNREAD_TIMEOUT, progress).await.is_err() {
+            progress.await;
+        }
+    }
+
+    /// Fails once more than that has been queued for this time, in which the other side has taken nothing.
+    pub(super) async fn until_unread(&self, time: Duration) -> Result<(), Fault> {
+        loop {
+            let progress = self.progress.notified();
+            if self.is_mostly_read() {
+                sleep(time / 4).await;
+            } else if timeout(time, progress).await.is_err() && !self.is_mostly_read() {
                 add(&self.counters.cut_off, 1);
                 return Err(Fault::Close(Close::NotReading, NOT_READING.into()));
             }
         }
+    }
+
+    fn is_mostly_read(&self) -> bool {
+        self.bytes() <= self.bytes_now_max() / UNREAD_SHARE
     }
 
     fn bytes(&self) -> usize {

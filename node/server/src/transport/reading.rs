@@ -202,7 +202,8 @@ async fn pass_on(
         Some(inbound) => deliver(link, shared, Arrived { inbound, at }, bytes).await?,
         None => {}
     }
-    link.wait_until_allowed().await
+    link.wait_until_allowed().await;
+    Ok(())
 }
 
 /// Passes the large frames of a connection to the inbox. QUIC limits the number of their streams.
@@ -233,7 +234,7 @@ async fn read_large(
 ) -> Result<(), Fault> {
     let mut header = [0; HEADER_BYTES];
     loop {
-        link.wait_until_allowed().await?;
+        link.wait_until_allowed().await;
         match stream.read_exact(&mut header).await {
             Err(ReadExactError::FinishedEarly(0)) => return Ok(()),
             read => read.map_err(cut_short)?,

@@ -63,8 +63,11 @@ fn a_transaction_at_a_living_node_waits_at_most_300_ms_for_the_coordinator_of_a_
 
 #[test]
 fn nodes_that_are_merely_far_apart_are_not_taken_for_dead() {
-    let (mut world, table) = World::with_table(1, 5, options(ConflictPolicy::Register));
+    let mut world = World::new(1, 5);
     world.ids().into_iter().for_each(|id| world.slow_down_links(id, 100));
+    let mut bank = Bank::in_world(world);
+    bank.run(node(1), vec![bank.add("first", 1)]);
+    let Bank { mut world, table, .. } = bank;
     world.start_sessions();
     let mut caller = Callers::new(1, 0, move |number| {
         transaction_of(table, ["a", "b", "c"].map(|it| format!("{number} {it}")))

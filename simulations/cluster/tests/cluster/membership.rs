@@ -24,7 +24,7 @@ pub fn neighbours(world: &World, count: usize) -> Vec<&'static str> {
 }
 
 /// Performs the staged change, with the moves that the planner chooses.
-fn change_member(world: &mut World, staged: Staged) {
+pub fn change_member(world: &mut World, staged: Staged) {
     let staged = vec![staged];
     world.change_members(node(1), MembersChange::Stage(staged.clone()));
     let planned = plan(world.record(node(1)), &staged).expect("a possible change");

@@ -72,7 +72,7 @@ fn a_read_asks_another_replica_long_before_its_deadline() {
 
 #[test]
 fn a_read_asks_another_replica_earlier_if_recent_answers_were_fast() {
-    let (mut world, table) = World::with_table(4, 3, options(ConflictPolicy::Latest));
+    let (mut world, table) = World::with_table(5, 3, options(ConflictPolicy::Latest));
     world.put(node(1), table, put("k", "v")).expect("all replicas are up");
     for _ in 0..400 {
         assert_eq!(world.read(node(1), table, "k"), ["v"]);

@@ -17,7 +17,6 @@ mod stores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
 
 use quoit_core::handshake::{Genesis, PEER_VERSION};
 use quoit_core::peer::PeerMessage;
@@ -28,7 +27,7 @@ use quoit_ring::{ClusterId, Member, NodeId, VnodeCount, WallTime, Zone};
 use quoit_session::{Answer, OperationError, OperationId, Service};
 use quoit_simulated_cluster::{
     At, ClientLayout, Layout, Machine, MachineLayout, NetworkLayout, SimulatedCluster, Watcher,
-    index_of, node_id,
+    address_of, index_of, node_id,
 };
 use quoit_storage::store::StoreOptions;
 
@@ -77,7 +76,7 @@ pub fn node(number: u64) -> NodeId {
 pub fn member(id: NodeId, datacenter: &str) -> Member {
     Member {
         id,
-        address: SocketAddr::from(([127, 0, 0, 1], 7_000)),
+        address: address_of(index_of(id)),
         zone: Zone { datacenter: datacenter.to_owned(), rack: format!("r{}", id.0) },
         capacity: 1,
     }

@@ -39,7 +39,10 @@ pub(in crate::store) fn let_others_run() {
 
 /// Runs `work`, and calls `others` before each of its accesses, with the number of accesses so far. Returns the result,
 /// and the number of accesses.
-fn beside<T>(mut others: impl FnMut(usize) + 'static, work: impl FnOnce() -> T) -> (T, usize) {
+pub(super) fn beside<T>(
+    mut others: impl FnMut(usize) + 'static,
+    work: impl FnOnce() -> T,
+) -> (T, usize) {
     let accesses = Rc::new(RefCell::new(0));
     let counted = accesses.clone();
     OTHERS.set(Some(Box::new(move || others(counted.replace_with(|count| *count + 1)))));

@@ -121,7 +121,7 @@ proptest! {
     fn every_operation_completes_once_and_reports_whether_it_may_have_been_done(
         steps in prop::collection::vec((any::<u8>(), any::<u64>()), 1..400)
     ) {
-        let mut world = World::connected(3);
+        let mut world = World::connected(3).vigilant();
         world.session.configuration.in_flight_max = 16;
         let links = (1..=3).map(LinkId).collect();
         let mut audit = Audit { links, ..Audit::default() };

@@ -43,10 +43,12 @@ fn all_writes_of_a_key_go_to_its_preferred_coordinator() {
 fn new_writes_avoid_a_silent_coordinator_until_it_answers() {
     let mut world = World::connected(3);
     world.session.configuration.in_flight_max = 9;
+    world.session.time_observed_at = Instant(u64::MAX);
     let (_, first) = world.send(plain_write());
     world.now = world.now.plus_us(SECOND / 5);
     assert_eq!(world.send(plain_write()).1.link, coordinators()[1]);
-    world.answer(&first, written());
+    world.answer(&first, changed(true));
+    world.session.time_observed_at = Instant(u64::MAX);
     // That answer took 200 ms, so another wait of 200 ms does not count as silence.
     for _ in 0..2 {
         assert_eq!(world.send(plain_write()).1.link, first.link);
@@ -58,6 +60,7 @@ fn new_writes_avoid_a_silent_coordinator_until_it_answers() {
 fn an_idle_coordinator_is_not_silent_and_if_all_are_silent_the_preferred_one_is_asked() {
     let mut world = World::connected(3);
     world.session.configuration.in_flight_max = 9;
+    world.session.time_observed_at = Instant(u64::MAX);
     for position in [0, 1, 2, 0] {
         world.now = world.now.plus_us(SECOND / 5);
         for _ in 0..2 {

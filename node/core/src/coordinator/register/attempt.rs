@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
 use super::{
-    ATTEMPTS_MAX, PAUSE_MS_MAX, RegisterOperation, RegisterRequest, SLOW_PAUSE_MS_MAX, Step,
-    WaitingRequest, YIELD_MS,
+    ATTEMPTS_MAX, LEASE_WAIT_MS, PAUSE_MS_MAX, RegisterOperation, RegisterRequest,
+    SLOW_PAUSE_MS_MAX, Step, WaitingRequest, YIELD_MS,
 };
 use crate::admission;
 use crate::coordinator::abridged::AbridgedAnswers;
@@ -42,6 +42,11 @@ impl RegisterOperation {
         if !tally.old_list().any(|node| node == own) {
             let reason = "the owners of the key have changed: ask for the cluster record";
             return self.refuse_all(&not_done(FailureCode::WrongConfiguration, reason), turn);
+        }
+        if let Some(failure) = turn.cluster.lag_refusal(tally.old_list(), turn.instant())
+            && !self.leave_to_others(&failure, turn)
+        {
+            return Progress::Done;
         }
         (self.routing, self.tally) = (routing, tally);
         self.epoch = turn.cluster.consensus.epoch();
@@ -86,7 +91,8 @@ impl RegisterOperation {
         // A replica promises each ballot only once, so each attempt needs a new ballot.
         for waiting in &mut self.requests {
             let Ok(dot) = lent.dots.draw(self.routing.vnode, None, turn) else {
-                self.step = Step::Lease;
+                (self.step, self.wake_at) =
+                    (Step::Lease, Some(turn.instant().plus_ms(LEASE_WAIT_MS)));
                 return Progress::Continue;
             };
             waiting.dot = dot;
@@ -324,6 +330,27 @@ impl RegisterOperation {
         let failure = not_done(FailureCode::UnknownTable, "the table was dropped meanwhile");
         for waiting in self.requests.extract_if(.., is_of_client) {
             waiting.request.refuse(&failure, turn);
+        }
+        !self.requests.is_empty()
+    }
+
+    /// The lease of hybrid time is not saved yet, so the disk is slow.
+    pub(super) fn on_lease_late(&mut self, turn: &mut Turn<'_>) -> Progress {
+        let failure =
+            not_done(FailureCode::NotServing, "this node waits for its disk: ask another");
+        if self.leave_to_others(&failure, turn) { Progress::Continue } else { Progress::Done }
+    }
+
+    /// Refuses the requests that another coordinator can carry out. Returns whether requests are left.
+    fn leave_to_others(&mut self, failure: &Failure, turn: &mut Turn<'_>) -> bool {
+        // Only this round can learn the outcome of a write without an id.
+        let stays = |it: &WaitingRequest| {
+            matches!(it.request.task, super::RegisterTask::Write(_))
+                && it.request.may_be_done
+                && it.request.blind_until.is_none()
+        };
+        for waiting in self.requests.extract_if(.., |it| !stays(it)) {
+            waiting.request.refuse(failure, turn);
         }
         !self.requests.is_empty()
     }

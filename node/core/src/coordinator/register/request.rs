@@ -95,6 +95,8 @@ pub(crate) struct PrepareTask {
     pub(crate) owner: Try,
     /// How long others wait for the release, in milliseconds.
     pub(crate) patience_ms: u32,
+    /// Until when the prepare waits behind those of other calls. The rest of its time is for the commit and the answer.
+    pub(crate) queues_until: Instant,
     /// Whether the result has the old value: if the step is impossible, and if it is possible.
     pub(crate) returns_old: [bool; 2],
     /// A change or an edit.

@@ -2,7 +2,7 @@
 
 use quoit_protocol::transaction::{Step, StepResult, StepVerdict, TransactionVerdict};
 use quoit_protocol::{Failure, FailureCode, Key};
-use quoit_ring::{ClusterRecord, TableId};
+use quoit_ring::TableId;
 use quoit_storage::version::{Dot, Try};
 
 use super::{Call, Found, Phase, READS_MAX, Surroundings, faulty_answer};
@@ -16,6 +16,8 @@ use crate::turn::own_requests::OwnAction;
 
 /// Maximum number of tries of a call.
 const TRIES_MAX: u8 = 16;
+/// Number of pauses after which a call no longer waits for the lease. They take about a quarter of a second together.
+const LEASE_PAUSES_MAX: u32 = 5;
 /// How long others wait for the intents of a first try, in milliseconds.
 const PATIENCE_MS: u32 = 1_000;
 /// The same if rounds need several datacenters.
@@ -44,6 +46,8 @@ impl Call {
         });
         let id = match id {
             Ok(id) => id,
+            // The lease of hybrid time is not saved yet. If the disk is slow, another node does better.
+            Err(failure) if self.failures >= LEASE_PAUSES_MAX => return self.fail(failure, around),
             Err(failure) => return self.pause(failure, around),
         };
         // The oldest call wins every conflict, so a call keeps its age: also that of earlier attempts, and of its passes.
@@ -80,10 +84,7 @@ impl Call {
 
     /// How long others wait for the intents of the present try, in milliseconds.
     pub(super) fn patience_ms(&self, turn: &Turn<'_>) -> u32 {
-        let is_far =
-            |record: &ClusterRecord| record.is_separate() && record.datacenters().len() > 1;
-        let first =
-            if turn.cluster.record().is_ok_and(is_far) { FAR_PATIENCE_MS } else { PATIENCE_MS };
+        let first = if turn.cluster.has_far_nodes() { FAR_PATIENCE_MS } else { PATIENCE_MS };
         let setbacks = usize::from(self.aborts + self.timeouts).min(PATIENCE_HALVES.len() - 1);
         (first * PATIENCE_HALVES[setbacks] / 2).min(WAIT_MS_MAX as u32)
     }

@@ -256,30 +256,54 @@ async fn a_node_that_dials_a_foreign_cluster_says_so() {
 #[tokio::test]
 async fn a_client_that_never_reads_is_disconnected_and_others_are_not() {
     let authority = Authority::new();
-    let mut node = one_node(&authority).await;
+    let mut config = config(authority.node(1), 1, 0);
+    config.limits.unread_ms_max = 2_000;
+    let mut node = Node::start(config);
     let idle = Client::connect(node.address, &authority.client()).await;
     let cut = client_of(node.next().await);
     let mut good = Client::connect(node.address, &authority.client()).await;
     let kept = client_of(node.next().await);
     let answer = failure(60_000);
     let most = Limits::default().queued_bytes_max as u64;
-    for id in 0.. {
+    // Twice as much as the queue takes. The later answers are replaced by short failures.
+    for id in 0..2 * most / 60_000 {
         node.transport.send_client(cut, id, &answer);
-        node.transport.flush();
-        tokio::task::yield_now().await;
-        let stats = node.transport.stats();
-        assert!(stats.queued_bytes <= most + 100_000, "{stats:?}");
-        if stats.cut_off == 1 {
-            break;
-        }
-        assert!(id < 10_000, "{stats:?}");
     }
+    let stats = node.transport.stats();
+    assert!(
+        (most..most + 300_000).contains(&stats.queued_bytes) && stats.cut_off == 0,
+        "{stats:?}"
+    );
+    node.transport.flush();
     assert!(ended(&idle.connection).await.contains("does not read"));
     assert_eq!(node.next().await, Inbound::ClientClosed { connection: cut });
     node.until(|stats| stats.queued_bytes == 0).await;
     node.transport.send_client(kept, 2, &answer);
     node.transport.flush();
     good.receive.read_exact(&mut vec![0; 60_000]).await.unwrap();
+}
+
+#[tokio::test]
+async fn large_reads_are_refused_while_their_client_has_much_to_read() {
+    let authority = Authority::new();
+    let mut node = one_node(&authority).await;
+    let _slow = Client::connect(node.address, &authority.client()).await;
+    let connection = client_of(node.next().await);
+    let is_refused = |bytes: usize| {
+        let keys = vec![quoit_protocol::Key {
+            partition: vec![0; bytes].into(),
+            sort: Default::default(),
+        }];
+        let mut answer =
+            quoit_protocol::KeyPage { time: Default::default(), keys, after: None }.into();
+        node.transport.shed_read(connection, &mut answer);
+        node.transport.send_client(connection, 1, &answer);
+        matches!(answer, quoit_protocol::ClientResponse::Failure(it) if !it.unknown)
+    };
+    let accepted = (0..100).take_while(|_| !is_refused(1 << 20)).count();
+    assert_eq!(accepted << 20, Limits::default().queued_bytes_max / 2);
+    assert!(!is_refused(100), "small reads pass");
+    assert_eq!(node.transport.stats().cut_off, 0);
 }
 
 #[tokio::test]

@@ -149,7 +149,7 @@ fn an_expiry_and_the_write_after_it_may_be_in_two_batches() {
 #[test]
 fn a_new_publisher_finishes_the_last_batch_and_trims_no_later_event() {
     for is_trimmed in [false, true] {
-        let mut it = Tracked::new(7, vec![feed(1)]);
+        let mut it = Tracked::new(8, vec![feed(1)]);
         let (publisher, other) = it.publisher_and_other();
         it.put_at(other, "a");
         it.wait_for_batch();

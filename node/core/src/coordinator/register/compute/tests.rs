@@ -182,6 +182,7 @@ fn a_write_whose_value_a_prepare_has_found_expired_is_not_recalled_as_a_deletion
         let decision = DecisionKey { table: quoit_ring::TableId(2), id: bytes("i"), client: 0 };
         let (id, coordinator) = (dot(15, 3), quoit_ring::NodeId(1));
         let prepare = RegisterTask::Prepare(Box::new(PrepareTask {
+            queues_until: crate::time::Instant(0),
             owner: Try { id, decision, priority: id, coordinator },
             patience_ms: 1,
             returns_old: [false; 2],
@@ -390,6 +391,7 @@ fn a_release_keeps_a_value_whose_expiry_attribute_has_ended_since_the_prepare() 
     let id = dot(15, 3);
     let decision = DecisionKey { table: quoit_ring::TableId(2), id: bytes("i"), client: 0 };
     let prepare = RegisterTask::Prepare(Box::new(PrepareTask {
+        queues_until: crate::time::Instant(0),
         owner: Try { id, decision, priority: id, coordinator: quoit_ring::NodeId(1) },
         patience_ms: 1,
         returns_old: [false; 2],
