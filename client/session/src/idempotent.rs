@@ -1,12 +1,12 @@
 //! Writes in `register` tables. They are sent as changes without a condition, which take effect once, and never after their answer.
 //! So the session can repeat a write whose node has died. A write without an id that went to two nodes could replace later writes.
 //!
-//! The first attempt of a plain write still takes one round trip, because it [may be blind](ChangeId::blind_ms). A blind attempt does not
+//! The first attempt of a plain write still takes one round between the nodes, because it [may be blind](ChangeId::blind_ms). A blind attempt does not
 //! look for repetitions, so all of these must have later ballots. They carry a time after its window. They also wait until the window
 //! has passed: otherwise they would drive hybrid time ever further ahead of the clocks.
 
-use quoit_protocol::ClientRequest;
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
+use quoit_protocol::{ClientRequest, PROTOCOL_VERSION};
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 
 use crate::pending::{Pending, Phase};
@@ -37,6 +37,13 @@ impl Session {
             return;
         };
         let reform = if write.write_id.is_some() { Reform::Idempotent } else { Reform::Plain };
+        // A change may need a second attempt, after a conflict. Nodes of the previous release ask for promises for each one.
+        let has_older = || self.peers.nodes.values().any(|it| it.is_older_than(PROTOCOL_VERSION));
+        if reform == Reform::Plain
+            && (pending.operation.retry.attempts_max == Some(1) || has_older())
+        {
+            return;
+        }
         let action = match &write.value {
             Some(value) => KeyAction::put_expiring(value.clone(), write.stated_expiry()),
             None => KeyAction::Delete,

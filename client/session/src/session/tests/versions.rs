@@ -88,3 +88,20 @@ fn a_node_that_speaks_no_common_protocol_is_refused() {
         assert!(matches!(effects[..], [Effect::Close { .. }]), "{effects:?}");
     }
 }
+
+#[test]
+fn a_plain_write_gets_an_id_only_among_new_nodes_and_if_it_may_be_repeated() {
+    for (version, attempts_max, has_id) in [
+        (PROTOCOL_VERSION, None, true),
+        (PROTOCOL_VERSION, Some(1), false),
+        (PROTOCOL_VERSION_MIN, None, false),
+    ] {
+        let mut world = World::new();
+        world.tick();
+        open_with(&mut world, 1, PROTOCOL_VERSION);
+        open_with(&mut world, 2, version);
+        (world.retry.attempts_max, world.session.time_observed_at) = (attempts_max, world.now);
+        let (_, sent) = world.send(super::vigil::plain_write(REGISTERS));
+        assert_eq!(matches!(sent.message, ClientRequest::ChangeKey(_)), has_id, "{sent:?}");
+    }
+}

@@ -17,7 +17,7 @@ fn probed(request: Request) -> (World, OperationId, Sent, Sent) {
     (world, id, first, probe)
 }
 
-fn plain_write(table: TableId) -> Request {
+pub(super) fn plain_write(table: TableId) -> Request {
     Request::new(Write::new(table, key(), Some("v".into()), Bytes::new(), Expiry::Never, false))
 }
 

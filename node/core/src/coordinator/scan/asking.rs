@@ -33,6 +33,8 @@ impl ScanOperation {
             tally.is_unasked(*node)
                 && !tally.is_learner(*node)
                 && self.parts.can_ask(*node, turn.cluster)
+                // Such a node may have connected since the run began.
+                && !(self.passing.is_some() && turn.cluster.liveness.is_previous(*node))
         };
         tally.most_helpful(self.order.iter().copied().filter(is_free))
     }
