@@ -14,6 +14,7 @@ use quoit_protocol::rights::Rights;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::TableId;
 
+use super::vigil::Vigil;
 use crate::cluster::{ClientRequestId, Cluster};
 use crate::event::ConnectionId;
 use crate::time::Instant;
@@ -32,8 +33,8 @@ const CALL_KEYS: usize = 2;
 const KEYS_MIN: usize = 64;
 /// The time that a transaction takes at a node with all the load that it admits.
 const CALL_MS: u64 = 750;
-/// The same in a cluster with several datacenters.
-const FAR_CALL_MS: u64 = 1_500;
+/// The round trips of a transaction, which come on top. Distance is no load: a smaller pool would make no call quicker.
+const CALL_ROUND_TRIPS: u64 = 6;
 /// A queue takes no further request once its first one has waited for this time.
 const STANDING_MS: u64 = 250;
 /// A request waits for its time limit divided by this number.
@@ -167,13 +168,13 @@ impl CostlyRequests {
         &mut self,
         client: ClientRequestId,
         response: &ClientResponse,
-        cluster: &Cluster,
+        vigil: &Vigil,
         now: Instant,
     ) {
         let Some((kind, cost, since)) = self.taken.remove(&client) else { return };
         let is_done = !matches!(response, ClientResponse::Failure(_));
         match kind {
-            Kind::Call => self.resize_calls(cost, now.ms_since(since), is_done, cluster),
+            Kind::Call => self.resize_calls(cost, now.ms_since(since), is_done, vigil),
             Kind::Get(_) | Kind::Page(_) if !is_done => {}
             Kind::Get(_) | Kind::Page(_) => {
                 if self.sizes.len() >= SIZES_MAX {
@@ -187,8 +188,8 @@ impl CostlyRequests {
     }
 
     /// If all calls in the pool take the same time, their ends change its size by the factor that leads to [`CALL_MS`], but at most double it.
-    fn resize_calls(&mut self, cost: usize, took_ms: u64, is_done: bool, cluster: &Cluster) {
-        let wanted_ms = if cluster.has_far_nodes() { FAR_CALL_MS } else { CALL_MS };
+    fn resize_calls(&mut self, cost: usize, took_ms: u64, is_done: bool, vigil: &Vigil) {
+        let wanted_ms = CALL_MS + CALL_ROUND_TRIPS * vigil.longest_round_trip_ms();
         let fitting = (cost * wanted_ms as usize / took_ms.max(1) as usize).min(2 * cost);
         // A pool that is not needed proves nothing about a larger one.
         let is_needed =

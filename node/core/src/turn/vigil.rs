@@ -55,6 +55,11 @@ impl Vigil {
         *last = [last[1], round_trip_ms];
     }
 
+    /// The usual round trip to the most distant peer.
+    pub(crate) fn longest_round_trip_ms(&self) -> u64 {
+        self.round_trips_ms.values().map(|[one, two]| *one.min(two)).max().unwrap_or(0)
+    }
+
     /// How long a peer may leave a request unanswered before it counts as silent.
     pub(crate) fn patience_ms(&self, node: NodeId, cluster: &Cluster) -> u64 {
         let usual_ms = self.round_trips_ms.get(&node).map_or(0, |[one, two]| *one.min(two));
