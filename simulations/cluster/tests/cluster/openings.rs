@@ -182,7 +182,11 @@ fn replace_west_without_node_3(world: &mut World) {
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_new_seat_beside_a_removed_member_gets_no_state_that_a_promise_forbids() {
-    let world = World::placed(1, &["west"; 3], 8, repair_seldom);
+    (1..=6).for_each(check_seat_beside_a_removed_member);
+}
+
+fn check_seat_beside_a_removed_member(seed: u64) {
+    let world = World::placed(seed, &["west"; 3], 8, repair_seldom);
     let (mut world, table) = world.and_table(options(ConflictPolicy::Register));
     let time = world.put(node(1), table, put("k", "decided")).expect("all are up").time;
     let (head, epoch) = (world.peer_head(node(1), table, b"k"), world.record(node(1)).epoch);

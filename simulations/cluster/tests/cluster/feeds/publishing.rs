@@ -148,19 +148,25 @@ fn an_expiry_and_the_write_after_it_may_be_in_two_batches() {
 
 #[test]
 fn a_new_publisher_finishes_the_last_batch_and_trims_no_later_event() {
-    for is_trimmed in [false, true] {
-        let mut it = Tracked::new(8, vec![feed(1)]);
+    let mut lengths = std::collections::BTreeSet::new();
+    // After some of the short times, both other nodes hold the batch, and no trim has been accepted.
+    for (seed, wait_us) in (1..=6).flat_map(|it| [(it, 1_000), (it, 2_000), (it, 100_000)]) {
+        let mut it = Tracked::new(seed, vec![feed(1)]);
         let (publisher, other) = it.publisher_and_other();
         it.put_at(other, "a");
         it.wait_for_batch();
-        // Both other nodes hold the batch after the shorter time, and no trim has been accepted.
-        it.world.run_us(if is_trimmed { 100_000 } else { 2_000 });
-        assert_eq!(it.outbox_length("k"), usize::from(!is_trimmed));
+        it.world.run_us(wait_us);
+        lengths.insert(it.outbox_length("k"));
         it.world.crash(publisher, false);
         it.put_at(other, "b");
         it.world.run_ms(500);
-        assert_eq!(it.shown_events(), ["put k:  -> a", "put k: a -> b"], "trimmed: {is_trimmed}");
+        assert_eq!(
+            it.shown_events(),
+            ["put k:  -> a", "put k: a -> b"],
+            "seed {seed}, {wait_us} µs"
+        );
     }
+    assert_eq!(lengths, [0, 1].into(), "publishers have crashed before and after their trims");
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn a_lost_offer_is_replaced_soon_although_a_fast_clock_has_dated_the_write() {
 #[ignore = "slow: .ci/deep scenarios"]
 fn neither_repair_nor_a_join_publishes_a_key_again() {
     let mut it =
-        Tracked::in_world(World::sized(5, 3, 16, often), ConflictPolicy::Latest, vec![feed(2)]);
+        Tracked::in_world(World::sized(6, 3, 16, often), ConflictPolicy::Latest, vec![feed(2)]);
     it.world.crash(node(3), false);
     (0..20).for_each(|number| it.replace(put(named(number), "v")));
     it.world.recover_all();

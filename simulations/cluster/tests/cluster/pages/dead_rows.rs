@@ -115,9 +115,9 @@ fn a_deletion_that_a_scan_has_passed_is_on_a_majority_afterwards() {
     world.crash(node(3), false);
     world.run_ms(100);
     assert_eq!(head_of_queue(&mut world, table).0, 600);
+    world.crash(node(1), false);
     world.start(node(3));
     world.run_ms(2_000);
-    world.crash(node(1), false);
     let page = world.scan(node(2), table, "q", b"", 1).expect("a quorum is up");
     assert_eq!(page.items[0].siblings[0].value, "last", "reads do not go back");
 }
