@@ -47,15 +47,18 @@ fn a_write_that_cannot_be_repeated_ends_within_a_second() {
 
 #[test]
 fn a_transaction_at_a_living_node_waits_at_most_300_ms_for_the_coordinator_of_a_key() {
-    let mut bank = Bank::new(1);
+    let mut bank = Bank::in_world(World::new(1, 5));
     bank.run(node(1), vec![bank.add("first", 1)]);
-    let is_of_third =
-        |name: &&str| bank.world.coordinators(bank.table, name.as_bytes())[0] == node(3);
+    // Node 1 must forward the prepare.
+    let is_of_third = |name: &&str| {
+        let order = bank.world.coordinators(bank.table, name.as_bytes());
+        order[0] == node(3) && !order.contains(&node(1))
+    };
     let name = (0..).map(named).find(is_of_third).expect("each node coordinates keys");
     bank.world.run_ms(100);
     bank.world.pause(node(3), 10_000);
     let began_us = bank.world.time_us();
-    bank.run(node(1), vec![bank.add(name, 1)]);
+    bank.run(node(1), vec![bank.add("first", 1), bank.add(name, 1)]);
     let took_ms = (bank.world.time_us() - began_us) / 1_000;
     assert!(took_ms <= 300, "{took_ms} ms");
     assert_eq!(bank.read(name), "1");
