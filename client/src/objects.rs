@@ -335,7 +335,10 @@ impl Bucket {
         if closed == Err(ObjectError::NotEmpty) {
             self.configure(DELETION_SETTING, None).await?;
         }
-        closed?;
+        // A worker may have completed the deletion already.
+        if closed != Err(ObjectError::Dropped) {
+            closed?;
+        }
         Ok(client.drop_exactly(self.definition()).await?)
     }
 }
