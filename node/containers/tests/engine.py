@@ -124,7 +124,8 @@ def test_compose(folders: Folders) -> None:
             compose("rm", "--force", node)
             if loses_volume:
                 run("podman", "volume", "rm", f"quoit_data-{node[-1]}")
-            compose("up", "--detach")
+            # Under Podman, a plain `up` replaces the other containers too.
+            compose("up", "--detach", "--no-recreate")
             addresses[node] = address(node)
     wait_for("a cluster without problems", lambda: not json.loads(quoit("node-3", "status --json"))["problems"])
     shop.check_all_data()
