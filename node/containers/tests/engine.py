@@ -96,6 +96,14 @@ def address(node: str) -> str:
     return str(inspect(node)["NetworkSettings"]["Networks"]["quoit_default"]["IPAddress"])
 
 
+def is_sound() -> bool:
+    try:
+        return not json.loads(quoit("node-3", "status --json"))["problems"]
+    except Failure:
+        # Podman's name server is silent for seconds after a container is replaced.
+        return False
+
+
 def test_limits() -> None:
     settings = quoit("node-1", "serve --check")
     expect("memory_mib = 768" in settings, f"the limit of memory gives no default: {settings}")
@@ -127,7 +135,7 @@ def test_compose(folders: Folders) -> None:
             # Under Podman, a plain `up` replaces the other containers too.
             compose("up", "--detach", "--no-recreate")
             addresses[node] = address(node)
-    wait_for("a cluster without problems", lambda: not json.loads(quoit("node-3", "status --json"))["problems"])
+    wait_for("a cluster without problems", is_sound)
     shop.check_all_data()
 
     compose("stop")
