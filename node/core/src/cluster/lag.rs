@@ -31,7 +31,7 @@ impl Epochs {
         }
     }
 
-    /// The epoch that all nodes should follow by now.
+    /// The latest epoch that some node has followed for at least [`LAG_MS_MAX`]. A node with an earlier one lags.
     fn due(&self, now: Instant) -> Epoch {
         let old = self.0.iter().rev().find(|(_, since)| now.ms_since(*since) >= LAG_MS_MAX);
         old.map_or(Epoch(0), |(epoch, _)| *epoch)

@@ -10,7 +10,7 @@ use crate::messages::peer::Probe;
 use crate::time::Now;
 
 impl NodeCore {
-    /// Probes the peers for which requests wait, and lets the requests go on without those that are silent.
+    /// Sends a probe to each quiet peer that a request waits for. If a probe stays unanswered, requests stop waiting for that peer.
     pub(super) fn look_at_awaited(&mut self, now: Now, effects: &mut Effects) {
         let mut awaited = BTreeSet::new();
         self.shard.operations.add_awaited(&mut awaited);

@@ -125,7 +125,7 @@ impl CostlyRequests {
         None
     }
 
-    /// Takes a waiting request for which there is room now. Its time limit is shortened by its wait.
+    /// Removes the first request of a queue if its pool has room now. The time that it has waited is deducted from its time limit.
     pub(crate) fn take_ready(&mut self, cluster: &Cluster, now: Instant) -> Option<Admission> {
         let firsts = [&self.reads, &self.calls].map(|pool| {
             pool.waiting.front().map(|it| (it.kind, self.cost(it.kind, &it.asked.message, cluster)))

@@ -16,7 +16,7 @@ use crate::turn::own_requests::OwnAction;
 
 /// Maximum number of tries of a call.
 const TRIES_MAX: u8 = 16;
-/// Number of pauses after which a call no longer waits for the lease. They take about a quarter of a second together.
+/// How often a transaction pauses until this node has saved its lease of hybrid time: about 250 ms in all.
 const LEASE_PAUSES_MAX: u32 = 5;
 /// How long others wait for the intents of a first try, in milliseconds.
 const PATIENCE_MS: u32 = 1_000;
