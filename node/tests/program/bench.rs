@@ -130,9 +130,10 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     let up = cluster().start();
     let directory = |name: &str| up.path(name).display().to_string();
     let b = directory("b");
-    let common = "--keys 300 --value-bytes 64 --in-flight 8 --warm-up 1 --seconds 4";
-    // In four seconds, even a slow build answers the requests that are left from the warm-up.
-    let open = "--rate 400 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
+    let common = "--keys 300 --value-bytes 64 --in-flight 8 --seconds 4";
+    // What a warm-up leaves in the backlog would count too.
+    let open =
+        "--warm-up 0 --rate 400 --arrivals uniform --processes 2 --interval-ms 250 --repeat 2";
     // Half of the operations are puts, so even a run on a busy machine has some.
     let text = run(&up, &format!("--workload a {common} {open} --output {b}"));
     assert_eq!(text.matches("from the intended to the actual start").count(), 2, "{text}");
@@ -150,7 +151,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
             + done(results, "put")
             + number(&open["not_started_backlog_full"])
             + number(&open["not_started_at_end"]);
-        // Four seconds at 400 starts per second, without the warm-up. Each start must be counted somewhere.
+        // Four seconds at 400 starts per second. Each start must be counted somewhere.
         assert_eq!(started, 1_600, "{results}");
         assert!(run["series"].as_array().expect("a list").len() >= 4, "{run}");
     }
@@ -160,7 +161,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
     }
 
     let c = directory("c");
-    run(&up, &format!("--workload c {common} --output {c}"));
+    run(&up, &format!("--workload c {common} --warm-up 1 --output {c}"));
     let compared = run(&up, &format!("compare {b}/result.json {b}/result.json"));
     assert!(compared.contains("per second") && compared.contains("1.00"), "{compared}");
     fails(&mut bench(&up, &format!("compare {b}/result.json {c}/result.json")), 2, "of workload c");
@@ -170,7 +171,7 @@ fn results_of_an_open_loop_with_two_processes_can_be_compared() {
         "it is not JSON",
     );
     fails(
-        &mut bench(&up, &format!("--workload c {common} --output {c}")),
+        &mut bench(&up, &format!("--workload c {common} --warm-up 1 --output {c}")),
         2,
         "choose another --output",
     );
