@@ -511,7 +511,7 @@ impl ClientBuilder {
             self.connect_timeout.saturating_sub(began.elapsed()).max(self.connect_timeout / 2);
         let submission = client
             .driver
-            .submit(Request::new(AskRecord {}), None, &Profile::new().timeout(timeout))
+            .submit(Request::new(AskRecord::default()), None, &Profile::new().timeout(timeout))
             .map_err(ConnectError::from_session)?;
         match submission.outcome().await {
             Some(Ok(_)) => Ok(client),

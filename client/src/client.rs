@@ -290,7 +290,8 @@ impl Client {
 
     /// Asks a node for its cluster record, and returns the newest record that the client knows then.
     pub async fn refresh_record(&self) -> Result<Arc<ClusterRecord>, ReadError> {
-        let outcome = self.perform(Request::new(AskRecord {})).await.ok_or(ReadError::Closed)?;
+        let outcome =
+            self.perform(Request::new(AskRecord::default())).await.ok_or(ReadError::Closed)?;
         outcome.map(record_of).map_err(|error| ReadError::from_session(error, ""))
     }
 
@@ -329,7 +330,7 @@ impl Client {
     /// Asks this node for its hybrid time. No write that the node has coordinated or stored is later.
     #[doc(hidden)]
     pub async fn time_of(&self, node: NodeId) -> Result<HybridTime, StatusError> {
-        Ok(self.ask_node(node, AskRecord {}).await?.time)
+        Ok(self.ask_node(node, AskRecord::default()).await?.time)
     }
 
     /// Accepts that a node has lost data which the other replicas cannot restore: the node's replica of this virtual

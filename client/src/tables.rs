@@ -26,7 +26,7 @@ impl Client {
     /// Fails if the client has no role for this name, so that its record would lack such a table. Nodes of earlier releases cannot
     /// be asked, but they show all tables.
     pub(crate) async fn check_role_in(&self, name: &str) -> Result<(), TableError> {
-        let asked = self.perform(Request::new(AskTable { name: name.to_owned() }));
+        let asked = self.perform(Request::new(AskTable::new(name.to_owned())));
         let outcome = self.runtime().within(ROLE_PATIENCE, asked).await.flatten();
         match outcome.and_then(Result::err).map(|error| ReadError::from_session(error, name)) {
             Some(error @ ReadError::Forbidden { .. }) => Err(TableError::Record(error)),

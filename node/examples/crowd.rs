@@ -276,7 +276,7 @@ async fn greedy(connection: &Connection, counters: &CrowdCounters) -> Result<(),
     send.write_all(&frame(1, hello())).await?;
     let asking = async {
         for request in 0_u64.. {
-            let frame = frame(request, AskRecord {}.into());
+            let frame = frame(request, AskRecord::default().into());
             send.write_all(&frame).await?;
             counters.requests.fetch_add(1, Ordering::Relaxed);
             if request % GREEDY_BURST as u64 == 0 {

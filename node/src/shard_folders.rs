@@ -18,7 +18,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use quoit_core::continuity::CONTINUITY_FILE;
-use quoit_core::record::{RECORD_FILE, VOTE_FILE};
+use quoit_core::record::{CHANGES_FILE, RECORD_FILE, VOTE_FILE};
 use quoit_core::{REFILL_FILE, SCRUB_FILE};
 use quoit_ring::{ShardCount, ShardId};
 use quoit_storage::store::{CHECKPOINT_FILE, RUN_FILE};
@@ -30,8 +30,16 @@ use crate::identity::DATA_DIRECTORIES;
 const PREFIX: &str = "shards-";
 const UNFINISHED: &str = ".new";
 /// The documents of a shard. Each has two copies, and perhaps an unfinished third one.
-const DOCUMENTS: [&str; 7] =
-    [CHECKPOINT_FILE, RUN_FILE, RECORD_FILE, VOTE_FILE, CONTINUITY_FILE, SCRUB_FILE, REFILL_FILE];
+const DOCUMENTS: [&str; 8] = [
+    CHECKPOINT_FILE,
+    RUN_FILE,
+    RECORD_FILE,
+    CHANGES_FILE,
+    VOTE_FILE,
+    CONTINUITY_FILE,
+    SCRUB_FILE,
+    REFILL_FILE,
+];
 /// What the tables note beside their folder.
 const TABLE_NOTES: [&str; 4] =
     ["tables.marker", "tables.lock", "tables.condemned", "tables.rebuilt"];

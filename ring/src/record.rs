@@ -219,6 +219,22 @@ impl ClusterRecord {
         layout.check(self)
     }
 
+    /// A copy with other tables.
+    #[must_use]
+    pub fn with_tables(&self, tables: Vec<Table>) -> Self {
+        Self {
+            members: self.members.clone(),
+            owners: self.owners.clone(),
+            configurations: self.configurations.clone(),
+            tables,
+            voters: self.voters.clone(),
+            incarnations: self.incarnations.clone(),
+            layout: self.layout.clone(),
+            extension: self.extension.clone(),
+            ..*self
+        }
+    }
+
     /// The state of membership changes; an empty one if the record has none.
     pub fn layout(&self) -> &Layout {
         self.layout.as_ref().unwrap_or(Layout::NONE)

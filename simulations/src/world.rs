@@ -84,10 +84,9 @@ mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use quoit_core::ConnectionId;
 use quoit_core::handshake::Genesis;
-use quoit_ring::{ClusterRecord, Epoch, HybridTime};
+use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_session::OperationError;
 use quoit_simulated_cluster::Alarm;
 
@@ -117,7 +116,7 @@ pub(crate) struct World {
     operator: Operator,
     moments: Moments,
     /// The newest cluster record that any node has begun to save, as the document on its disk.
-    saved_record: (Epoch, Bytes),
+    saved_record: Option<ClusterRecord>,
     /// Indexes of the faults that have begun and not ended.
     lasting: BTreeSet<usize>,
     /// The newest cluster record that any node has adopted.
@@ -174,7 +173,7 @@ impl World {
             genesis: layout::genesis(&schedule),
             operator: Operator::new(schedule.seed),
             moments: Moments::default(),
-            saved_record: (Epoch(0), Bytes::new()),
+            saved_record: None,
             lasting: BTreeSet::new(),
             record: None,
             tables: Tables::default(),

@@ -51,7 +51,7 @@ pub use page::{
     Export, ExportKeys, ExportSpan, Item, KeyPage, Page, Scan, ScanDescending, ScanFolders,
     SpanPage,
 };
-pub use record::{AskNewerRecord, AskRecord, RecordAnswer, SharedRecord};
+pub use record::{AskNewerRecord, AskRecord, KnownTables, RecordAnswer, RecordDelta, SharedRecord};
 pub use repair::{AcceptLoss, AskRepair, RunScrub};
 pub use seen::Seen;
 pub use status::AskStatus;

@@ -1,33 +1,47 @@
 //! The cluster record in messages.
 
+mod delta;
+
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quoit_ring::{ClusterRecord, Epoch, HybridTime};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use self::delta::TableHashes;
+pub use self::delta::{KnownTables, RecordDelta};
+use crate::ClientRequest;
 use crate::facts::{Describe, Facts, Needs, Repeat, Target};
 use crate::message::decode;
 use crate::rights::Need;
 
 /// Asks for the cluster record.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AskRecord {}
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AskRecord {
+    /// The tables that the answer may leave out. The client's session fills them in.
+    #[serde(default, skip_serializing_if = "KnownTables::is_empty")]
+    pub known: KnownTables,
+}
+
+impl AskRecord {
+    /// The facts of all requests for the record.
+    pub(crate) const FACTS: Facts<'static> = Facts {
+        target: Target::Node,
+        needs: Needs::Other(Need::Connect),
+        repeat: Repeat::Hedged,
+        is_write: false,
+        label: None,
+        audit: None,
+    };
+}
 
 impl Describe for AskRecord {
     type Answer = Box<RecordAnswer>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts {
-            target: Target::Node,
-            needs: Needs::Other(Need::Connect),
-            repeat: Repeat::Hedged,
-            is_write: false,
-            label: None,
-            audit: None,
-        }
+        Self::FACTS
     }
 }
 
@@ -37,47 +51,114 @@ impl Describe for AskRecord {
 pub struct AskNewerRecord {
     /// The version of the client's record.
     pub have: Epoch,
+    /// The tables that the answer may leave out. The client's session fills them in.
+    #[serde(default, skip_serializing_if = "KnownTables::is_empty")]
+    pub known: KnownTables,
+}
+
+impl AskNewerRecord {
+    /// A request for a client's session.
+    pub fn new(have: Epoch) -> Self {
+        Self { have, known: KnownTables::default() }
+    }
 }
 
 impl Describe for AskNewerRecord {
     type Answer = Box<RecordAnswer>;
 
     fn facts(&self) -> Facts<'_> {
-        AskRecord {}.facts()
+        AskRecord::FACTS
+    }
+}
+
+impl ClientRequest {
+    /// The tables that the client has, if the answer to the request is a record.
+    pub fn known_tables_mut(&mut self) -> Option<&mut KnownTables> {
+        match self {
+            Self::AskRecord(it) => Some(&mut it.known),
+            Self::AskNewerRecord(it) => Some(&mut it.known),
+            Self::AskTable(it) => Some(&mut it.known),
+            Self::ChangeTables(it) => Some(&mut it.known),
+            _ => None,
+        }
+    }
+
+    /// Takes the tables that the client has, if it names any. The node's driver keeps them for [`RecordAnswer::abridge`].
+    pub fn take_known_tables(&mut self) -> Option<KnownTables> {
+        self.known_tables_mut().map(std::mem::take).filter(|known| !known.is_empty())
     }
 }
 
 /// The answer to [`AskRecord`] and [`AskNewerRecord`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordAnswer {
-    /// The record; `None` while the node has none, or if the client has it already.
+    /// The record; `None` while the node has none, if the client has it already, or if there is a delta.
     pub record: Option<SharedRecord>,
     /// The node's hybrid time.
     pub time: HybridTime,
+    /// The record without the tables that the client has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delta: Option<Box<RecordDelta>>,
 }
 
-/// A cluster record with its encoding, which is computed only once. With 1,024 virtual nodes, encoding takes longer
+impl RecordAnswer {
+    /// An answer with the whole record, or without any.
+    pub fn new(record: Option<SharedRecord>, time: HybridTime) -> Self {
+        Self { record, time, delta: None }
+    }
+
+    /// Leaves out the tables that the client has. Call this last, when the record has only what the client may see.
+    pub fn abridge(&mut self, known: &KnownTables) {
+        let Some(record) = self.record.take() else { return };
+        let (shown, hashes) = record.forms.hashed.get_or_init(|| {
+            let shown = record.for_clients();
+            let hashes = TableHashes::of(&shown.tables);
+            (shown, hashes)
+        });
+        self.delta = Some(Box::new(RecordDelta::with_hashes(shown, hashes, known)));
+    }
+
+    /// Reverses [`Self::abridge`]. The delta stays if `base` lacks one of its tables.
+    pub fn complete(&mut self, base: Option<&ClusterRecord>) {
+        if let Some(record) = self.delta.as_ref().and_then(|delta| delta.complete(base)) {
+            (self.record, self.delta) = (Some(record.into()), None);
+        }
+    }
+}
+
+/// A cluster record with its forms for clients, each of which is computed only once. With 1,024 virtual nodes, encoding takes longer
 /// than the rest of the answer, and after a change all clients ask for the record at the same time.
 ///
 /// In a message, the record is a byte string that contains the encoding of [`ClusterRecord::for_clients`].
 #[derive(Debug, Clone)]
 pub struct SharedRecord {
     record: Arc<ClusterRecord>,
-    encoded: Bytes,
+    forms: Arc<Forms>,
+}
+
+#[derive(Debug, Default)]
+struct Forms {
+    encoded: OnceLock<Bytes>,
+    hashed: OnceLock<(ClusterRecord, TableHashes)>,
 }
 
 impl SharedRecord {
-    /// Drops the encoding.
+    /// Drops the forms for clients.
     pub fn into_record(self) -> Arc<ClusterRecord> {
         self.record
+    }
+
+    fn encoded(&self) -> &Bytes {
+        self.forms.encoded.get_or_init(|| {
+            let encoded = rmp_serde::to_vec(&self.record.for_clients());
+            encoded.expect("plain data always encodes into memory").into()
+        })
     }
 }
 
 impl From<ClusterRecord> for SharedRecord {
     fn from(record: ClusterRecord) -> Self {
-        let encoded = rmp_serde::to_vec(&record.for_clients());
-        let encoded = encoded.expect("plain data always encodes into memory");
-        Self { record: Arc::new(record), encoded: encoded.into() }
+        Self { record: Arc::new(record), forms: Arc::default() }
     }
 }
 
@@ -99,7 +180,7 @@ impl Eq for SharedRecord {}
 
 impl Serialize for SharedRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.encoded)
+        serializer.serialize_bytes(self.encoded())
     }
 }
 
@@ -107,7 +188,7 @@ impl<'de> Deserialize<'de> for SharedRecord {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let encoded = Bytes::deserialize(deserializer)?;
         let record = Arc::new(decode(&encoded).map_err(D::Error::custom)?);
-        Ok(Self { record, encoded })
+        Ok(Self { record, forms: Arc::new(Forms { encoded: encoded.into(), ..Forms::default() }) })
     }
 }
 
@@ -210,7 +291,7 @@ pub(crate) mod tests {
     fn clients_of_the_first_release_work_as_if_they_were_in_the_first_datacenter() {
         let record = separate_record();
         let shared = SharedRecord::from(record.clone());
-        let released: ReleasedRecord = rmp_serde::from_slice(&shared.encoded).expect("a record");
+        let released: ReleasedRecord = rmp_serde::from_slice(shared.encoded()).expect("a record");
         assert!(released.has_valid_tables());
         let replications: Vec<u8> =
             released.tables.iter().map(|table| table.options.replication).collect();
@@ -238,9 +319,9 @@ pub(crate) mod tests {
             assert_eq!(record.check(), Ok(()));
 
             let shared = SharedRecord::from(record.clone());
-            let released: ReleasedRecord = decode(&shared.encoded).expect("a record");
+            let released: ReleasedRecord = decode(shared.encoded()).expect("a record");
             assert!(released.has_valid_tables());
-            let read: ClusterRecord = decode(&shared.encoded).expect("a record");
+            let read: ClusterRecord = decode(shared.encoded()).expect("a record");
             assert_eq!(read.check(), Ok(()));
             assert_eq!(read, record.for_clients());
         }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::facts::{Describe, Facts, Label, Needs, Part};
 use crate::share::{Tenant, leaves_room};
 use crate::transaction::Step;
-use crate::{AskRecord, ChangeTables, ClientRequest, RecordAnswer, TableChange};
+use crate::{AskRecord, ChangeTables, ClientRequest, KnownTables, RecordAnswer, TableChange};
 
 /// Like [`AskRecord`], but refused if the client has no role for this name, whether or not a table has it. So a client whose record
 /// lacks a table learns that it needs a role, and the attempt is in the audit log.
@@ -28,13 +28,23 @@ use crate::{AskRecord, ChangeTables, ClientRequest, RecordAnswer, TableChange};
 pub struct AskTable {
     /// The name of the table.
     pub name: String,
+    /// The tables that the answer may leave out. The client's session fills them in.
+    #[serde(default, skip_serializing_if = "KnownTables::is_empty")]
+    pub known: KnownTables,
+}
+
+impl AskTable {
+    /// A request for a client's session.
+    pub fn new(name: String) -> Self {
+        Self { name, known: KnownTables::default() }
+    }
 }
 
 impl Describe for AskTable {
     type Answer = Box<RecordAnswer>;
 
     fn facts(&self) -> Facts<'_> {
-        Facts { label: Some(Label::Status), ..AskRecord {}.facts() }
+        Facts { label: Some(Label::Status), ..AskRecord::FACTS }
     }
 
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
@@ -243,7 +253,7 @@ impl Rights {
             Needs::Write(table) => by_id(table, Need::Write),
             Needs::Other(need) => self.refuse(need),
         };
-        if let ClientRequest::AskTable(AskTable { name }) = message
+        if let ClientRequest::AskTable(AskTable { name, .. }) = message
             && !self.sees(name)
         {
             // The reason goes to the audit log, and the name may have any length.

@@ -7,6 +7,7 @@ use quoit_ring::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::KnownTables;
 use crate::facts::{Blank, Describe, Facts, Label, Needs, Part, Repeat, Target};
 use crate::rights::Need;
 
@@ -255,6 +256,9 @@ pub struct ChangeTables {
     pub change: TableChange,
     /// Time until the client stops waiting for the answer, in milliseconds.
     pub deadline_ms: u32,
+    /// The tables that the answer may leave out. The client's session fills them in.
+    #[serde(default, skip_serializing_if = "KnownTables::is_empty")]
+    pub known: KnownTables,
 }
 
 impl Describe for ChangeTables {
@@ -344,6 +348,12 @@ fn audit_text(change: &TrackingChange) -> String {
 impl ChangeTables {
     /// A request for a client's session, which fills in the deadline.
     pub fn new(change: TableChange) -> Self {
-        Self { change, deadline_ms: 0 }
+        Self { change, deadline_ms: 0, known: KnownTables::default() }
+    }
+
+    /// The request with a deadline, for a sender without a session.
+    #[must_use]
+    pub fn within_ms(self, deadline_ms: u32) -> Self {
+        Self { deadline_ms, ..self }
     }
 }

@@ -35,11 +35,10 @@ impl Session {
             (LinkState::Greeting { request: hello, .. }, _) if hello == request => {
                 self.on_greeting(now, link, response, effects);
             }
-            (LinkState::Up { .. }, PeerId::Node(_)) if request == ANNOUNCED_RECORD => {
+            (LinkState::Up { .. }, PeerId::Node(node)) if request == ANNOUNCED_RECORD => {
                 match response {
-                    // A wrong record closes the connection. An older one changes nothing.
-                    ClientResponse::Record(answer) => {
-                        _ = self.take_record(now, link, *answer, effects);
+                    ClientResponse::Record(_) => {
+                        self.on_own_record(now, link, node, response, effects);
                     }
                     // The node stops. Its next connection ends the penalty.
                     ClientResponse::Failure(_) => peer.avoid(now, AVOID_US_MAX),
@@ -79,8 +78,8 @@ impl Session {
         self.close(now, link, LinkFailure::Unreachable(text), effects);
     }
 
-    /// Handles the response to a record request of the session itself. A node that has no record is put last for
-    /// [`RECORDLESS_US`].
+    /// Handles a record that no operation has asked for, or the refusal of the session's own request for one. A node that has no record
+    /// is put last for [`RECORDLESS_US`].
     fn on_own_record(
         &mut self,
         now: Instant,
@@ -90,7 +89,12 @@ impl Session {
         effects: &mut Vec<Effect>,
     ) {
         match response {
-            ClientResponse::Record(answer) => {
+            ClientResponse::Record(mut answer) => {
+                answer.complete(self.record.as_deref());
+                // An announcement leaves out the tables of the version before, which this client may have missed.
+                if let Some(delta) = &answer.delta {
+                    return self.on_epoch(node, delta.epoch(), effects);
+                }
                 // A wrong record closes the connection. Operations that need a record then find another node.
                 let _ = self.take_record(now, link, *answer, effects);
             }
@@ -125,11 +129,14 @@ impl Session {
         &mut self,
         now: Instant,
         request: u64,
-        response: ClientResponse,
+        mut response: ClientResponse,
         effects: &mut Vec<Effect>,
     ) {
         let Attempt { operation: id, node, link, is_counted, sent, .. } = self.attempts[&request];
         let pending = self.operations.get_mut(&id).expect("attempts end with their operation");
+        if let ClientResponse::Record(answer) = &mut response {
+            answer.complete(pending.described.as_ref().map(|it| &*it.record));
+        }
         let is_for_keys = pending.routing.is_some() && is_counted;
         let Request { message: asked, only_node, .. } = &pending.operation.request;
         let routing = || pending.routing.expect("the operation was sent");
@@ -149,6 +156,9 @@ impl Session {
             }
             _ if !asked.is_answered_by(&response) || is_of_other_node => {
                 Err(AnswerFault::Wrong(OTHER_ANSWER))
+            }
+            ClientResponse::Record(answer) if answer.delta.is_some() => {
+                Err(AnswerFault::Wrong("it left tables out of the record that this client lacks"))
             }
             ClientResponse::Record(answer) if only_node.is_none() => {
                 self.on_record(now, id, request, *answer, effects);

@@ -265,7 +265,8 @@ impl Session {
         };
         if let (Some(link), None) = (peer.up(), peer.record_request) {
             peer.record_request = Some(request);
-            let message = ClientRequest::AskRecord(AskRecord {});
+            let mut message = ClientRequest::AskRecord(AskRecord::default());
+            self.describe_tables(&mut message, node, None);
             effects.push(Effect::Send { link, request, message });
         }
     }

@@ -124,6 +124,8 @@ pub(crate) struct Pending {
     pub(crate) paced_us: u64,
     /// Whether an answer contained a value that does not match its checksum.
     pub(crate) damaged: bool,
+    /// The record whose tables the answers to all attempts may leave out.
+    pub(crate) described: Option<std::sync::Arc<crate::record::Described>>,
     /// Stages of a traced request. They arrive before the answer.
     pub(crate) stages: Vec<Stage>,
     pub(crate) trail: Trail,
@@ -146,6 +148,7 @@ impl Pending {
             reform: None,
             id_chosen_at: now,
             is_forgotten: false,
+            described: None,
             open: Vec::new(),
             tried: Vec::new(),
             suspect: None,

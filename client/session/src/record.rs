@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quoit_protocol::{ClientRequest, KnownTables, PROTOCOL_VERSION};
 use quoit_ring::{ClusterRecord, Member, NodeId};
 
 use crate::peer::{CONNECT_TIMEOUT_US, Peer, PeerId};
@@ -12,7 +13,37 @@ use crate::{Effect, Instant, OperationId, Session};
 /// others.
 const CONNECTIONS_MAX: usize = 256;
 
+/// A record as a request has described it. Only this record is sure to complete the answer.
+#[derive(Debug)]
+pub(crate) struct Described {
+    pub(crate) record: Arc<ClusterRecord>,
+    tables: KnownTables,
+}
+
 impl Session {
+    /// If the answer to a request is a record, tells the node which tables it may leave out: those of `earlier`, or else those of the
+    /// session's record. Returns what it has described.
+    pub(crate) fn describe_tables(
+        &mut self,
+        message: &mut ClientRequest,
+        node: NodeId,
+        earlier: Option<Arc<Described>>,
+    ) -> Option<Arc<Described>> {
+        let (Some(known), Some(record)) = (message.known_tables_mut(), &self.record) else {
+            return earlier;
+        };
+        if self.peers.nodes[&node].is_older_than(PROTOCOL_VERSION) {
+            return earlier;
+        }
+        let describe = || {
+            Arc::new(Described { tables: KnownTables::briefly(record), record: Arc::clone(record) })
+        };
+        let described =
+            earlier.unwrap_or_else(|| Arc::clone(self.described.get_or_insert_with(describe)));
+        known.clone_from(&described.tables);
+        Some(described)
+    }
+
     /// Checks a record that a node has sent. The error says for people why the record cannot be used.
     pub(crate) fn check_record(&self, record: &ClusterRecord) -> Result<(), String> {
         // A table that cannot be served must not close the others.
@@ -50,7 +81,7 @@ impl Session {
         if self.record.as_deref().is_some_and(is_known) {
             return;
         }
-        self.record = Some(Arc::clone(&record));
+        (self.record, self.described) = (Some(Arc::clone(&record)), None);
         effects.push(Effect::RecordChanged(Arc::clone(&record)));
         self.remove_former_members(now, &record, effects);
         self.add_members(now, &record, effects);

@@ -249,8 +249,12 @@ impl Session {
             head.is_exempt = true;
         }
         if pending.operation.request.needs_only_newer_record() {
-            message = AskNewerRecord { have: record.epoch }.into();
+            message = AskNewerRecord::new(record.epoch).into();
         }
+        let earlier = pending.described.take();
+        let described = self.describe_tables(&mut message, node, earlier);
+        let pending = self.operations.get_mut(&id).expect("the operation is under way");
+        pending.described = described;
         pending.open.push(request);
         pending.trail.attempts += 1;
         pending.phase = Phase::InFlight;

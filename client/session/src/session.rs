@@ -171,6 +171,8 @@ pub struct Session {
     pub(crate) configuration: Configuration,
     pub(crate) random: Random,
     pub(crate) record: Option<Arc<ClusterRecord>>,
+    /// The description of `record`, once a request has needed it.
+    pub(crate) described: Option<Arc<crate::record::Described>>,
     pub(crate) limits: Option<Limits>,
     /// Greatest hybrid time in any response.
     pub(crate) time: HybridTime,
@@ -205,6 +207,7 @@ impl Session {
             configuration,
             random: Random::new(seed),
             record: None,
+            described: None,
             limits: None,
             time: HybridTime::ZERO,
             time_observed_at: Instant(0),

@@ -73,7 +73,8 @@ impl Client {
 
     /// The epoch that a member follows; `None` if it does not answer. Unlike its status, its record is open to every role.
     pub(crate) async fn epoch_of(&self, node: NodeId) -> Option<Epoch> {
-        let answer = self.runtime().within(ANSWER_TIMEOUT, self.ask_node(node, AskRecord {})).await;
+        let answer =
+            self.runtime().within(ANSWER_TIMEOUT, self.ask_node(node, AskRecord::default())).await;
         Some(answer?.ok()?.record?.epoch)
     }
 }

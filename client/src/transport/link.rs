@@ -343,7 +343,7 @@ mod tests {
         let ends_link = |request| {
             let state = State::Open { outgoing: Arc::default(), unanswered: 1 };
             let mut shard = Shard { state, ..Shard::new(7) };
-            let response = Box::new(RecordAnswer { record: None, time: HybridTime(1) }).into();
+            let response = Box::new(RecordAnswer::new(None, HybridTime(1))).into();
             let expected = Greeting { cluster: ClusterId(1), node: NodeId(1), version: 7 };
             assert!(shard.on_received(Instant(0), &[(request, response)], &expected));
             shard.on_lost(Instant(0))

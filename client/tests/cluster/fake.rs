@@ -522,13 +522,13 @@ impl State {
                     }
                 }
                 record.epoch = Epoch(record.epoch.0 + 1);
-                Box::new(RecordAnswer { record: Some(record.clone().into()), time }).into()
+                Box::new(RecordAnswer::new(Some(record.clone().into()), time)).into()
             }
-            ClientRequest::AskTime(_) => Box::new(RecordAnswer { record: None, time }).into(),
+            ClientRequest::AskTime(_) => Box::new(RecordAnswer::new(None, time)).into(),
             ClientRequest::AskRecord(_) | ClientRequest::AskNewerRecord(_) => {
                 let outdated = self.outdated.lock().unwrap().pop();
                 let record = outdated.unwrap_or_else(|| self.record.lock().unwrap().clone());
-                Box::new(RecordAnswer { record: Some(record.into()), time }).into()
+                Box::new(RecordAnswer::new(Some(record.into()), time)).into()
             }
             ClientRequest::ChangeKey(_) => {
                 failure(FailureCode::Invalid, false, "this is no register table").into()

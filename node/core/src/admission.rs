@@ -476,7 +476,7 @@ pub(crate) fn welcome(hello: &Hello, turn: &Turn<'_>) -> ClientResponse {
 /// The answer to a request for the cluster record.
 pub(crate) fn tell_record(turn: &Turn<'_>) -> ClientResponse {
     let record = turn.cluster.consensus.current_shared().cloned();
-    Box::new(RecordAnswer { record, time: turn.time() }).into()
+    Box::new(RecordAnswer::new(record, turn.time())).into()
 }
 
 fn rows(limit: u32) -> u32 {

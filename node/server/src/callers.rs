@@ -14,7 +14,9 @@ use quoit_protocol::facts::Label;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::share::SHARE_IS_USED;
 use quoit_protocol::status::KEYS_WITHHELD;
-use quoit_protocol::{ClientRequest, ClientResponse, Failure, FailureCode, SharedRecord, TraceId};
+use quoit_protocol::{
+    ClientRequest, ClientResponse, Failure, FailureCode, KnownTables, SharedRecord, TraceId,
+};
 use quoit_ring::access::Access;
 use quoit_ring::{ClusterRecord, PREVIOUS_VERSION, TableId};
 
@@ -42,7 +44,7 @@ struct InFlight {
     watched: Option<TableId>,
 }
 
-/// All connected clients and their requests. Both maps are bounded: each request is answered once, and the core
+/// All connected clients and their requests. The maps are bounded: each request is answered once, and the core
 /// limits the number of requests; each closed connection is removed, and the transport limits the number of
 /// connections.
 pub(crate) struct Callers {
@@ -54,6 +56,8 @@ pub(crate) struct Callers {
     audit: AuditLog,
     connected: HashMap<ConnectionId, Caller>,
     in_flight: HashMap<(ConnectionId, u64), InFlight>,
+    /// The tables that the answers to requests may leave out.
+    known: HashMap<(ConnectionId, u64), KnownTables>,
 }
 
 impl Callers {
@@ -65,6 +69,7 @@ impl Callers {
             audit,
             connected: HashMap::new(),
             in_flight: HashMap::new(),
+            known: HashMap::new(),
         }
     }
 
@@ -121,7 +126,7 @@ impl Callers {
     pub(crate) fn adapt(&self, connection: ConnectionId, message: &mut ClientResponse) {
         self.withhold_tables(connection, message);
         let caller = self.connected.get(&connection);
-        let is_previous = caller.is_none_or(|it| it.version == PREVIOUS_VERSION);
+        let is_previous = self.is_previous(connection);
         match message {
             ClientResponse::Welcome(_) | ClientResponse::Members(_) => {
                 if is_previous {
@@ -152,13 +157,34 @@ impl Callers {
         }
     }
 
-    /// Divides clients into groups for which [`Self::adapt`] gives the same record, so that each form is encoded once. No group is empty.
+    /// Keeps the tables that a request describes, for [`Self::abridge`].
+    pub(crate) fn keep_known(&mut self, asked: (ConnectionId, u64), message: &mut ClientRequest) {
+        self.known.extend(message.take_known_tables().map(|known| (asked, known)));
+    }
+
+    /// Leaves the tables out of an answer that its request has described.
+    pub(crate) fn abridge(&mut self, asked: (ConnectionId, u64), message: &mut ClientResponse) {
+        if !self.known.is_empty()
+            && let (Some(known), ClientResponse::Record(answer)) =
+                (self.known.remove(&asked), message)
+        {
+            answer.abridge(&known);
+        }
+    }
+
+    /// Whether a client speaks the protocol of the previous release.
+    pub(crate) fn is_previous(&self, connection: ConnectionId) -> bool {
+        self.connected.get(&connection).is_none_or(|it| it.version == PREVIOUS_VERSION)
+    }
+
+    /// Divides clients into groups of one release for which [`Self::adapt`] gives the same record, so that each form is encoded once. No
+    /// group is empty.
     pub(crate) fn with_equal_records(&self, clients: Vec<ConnectionId>) -> Vec<Vec<ConnectionId>> {
         let mut groups: HashMap<_, Vec<ConnectionId>> = HashMap::new();
         for connection in clients {
             let Some(Caller { rights, .. }) = self.connected.get(&connection) else { continue };
             let limited = Some(rights).filter(|it| !it.sees_all_tables());
-            groups.entry(limited).or_default().push(connection);
+            groups.entry((limited, self.is_previous(connection))).or_default().push(connection);
         }
         groups.into_values().collect()
     }
@@ -486,7 +512,7 @@ mod tests {
             let bearer = Bearer::Client(NamedClient { name: "shop".to_owned(), grants });
             callers.rights(connection, || Some((Arc::new(bearer), address)));
             callers.end(connection, 1, &welcome(version), &Metrics::new());
-            let told = RecordAnswer { record: Some(record.clone().into()), time: HybridTime::ZERO };
+            let told = RecordAnswer::new(Some(record.clone().into()), HybridTime::ZERO);
             let mut answer = Box::new(told).into();
             callers.adapt(connection, &mut answer);
             let shown = record_for_clients(&mut answer).unwrap().as_ref().unwrap().for_clients();

@@ -110,6 +110,8 @@ pub struct EventLoop {
     rescaling_stage: Option<quoit_ring::Epoch>,
     /// The names of the tables in the record in force.
     table_names: Vec<(quoit_ring::TableId, String)>,
+    /// The tables that clients get with the record in force. Only the first shard keeps them.
+    shown_tables: quoit_protocol::KnownTables,
     relocation: Relocation,
     directories: Arc<Directories>,
     disk_questions: Sender<DiskQuestion>,
@@ -277,7 +279,7 @@ impl EventLoop {
                     }
                     Event::Peer { from, request, message }
                 }
-                Inbound::Client { connection, request, message } => {
+                Inbound::Client { connection, request, mut message } => {
                     let transport = &self.transport;
                     let rights = self.callers.rights(connection, || transport.client(connection));
                     let Some(rights) = rights else { continue };
@@ -288,6 +290,7 @@ impl EventLoop {
                         }
                         self.core.note_wait(now.instant.0.saturating_sub(arrival.0), now);
                     }
+                    self.callers.keep_known((connection, request), &mut message);
                     self.callers.begin(connection, request, &message, at);
                     if let Some(failure) = self.recorded_rules.put_off(&message) {
                         effects.push(Effect::ToClient {

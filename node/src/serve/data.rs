@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
-use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
+use quoit_core::record::{RECORD_FILE, RecordState, load_record};
 use quoit_core::{REFILL_FILE, Recovered, RefillMeter, SCRUB_FILE, ScrubState};
 use quoit_ring::{ClusterRecord, ShardCount, ShardId, VnodeCount};
 use quoit_server::clock::Clock;
 use quoit_server::storage_worker::compaction_threads;
 use quoit_storage::disk::Disk;
-use quoit_storage::small_file::{SmallFile, SmallFileError};
+use quoit_storage::small_file::SmallFile;
 use quoit_storage::store::{self, BootId, OpenError, Opened, StoreOptions};
 use quoit_storage_files::tables::{Budget, OpenReport, Tables, TablesOptions, remove_leftovers};
 
@@ -81,13 +81,17 @@ fn identity_of(
     Ok(found.into_iter().max_by_key(|it| it.boot_count).expect("one directory works"))
 }
 
-/// The stored form of the cluster record in each shard of a directory that has one.
-fn records_in(directories: &DataDirectories, top: &Path) -> Result<Vec<Bytes>, ServeError> {
-    let mut records = Vec::new();
+/// What `read` finds in each shard of a directory.
+fn found_in<T>(
+    directories: &DataDirectories,
+    top: &Path,
+    read: impl Fn(&Arc<dyn Disk>) -> Result<Option<T>, ServeError>,
+) -> Result<Vec<T>, ServeError> {
+    let mut found = Vec::new();
     for shard in directories.shards_in(top).map_err(failed_in(top))? {
-        records.extend(read_small(&directories.lock_shard(top, shard)?, RECORD_FILE)?);
+        found.extend(read(&directories.lock_shard(top, shard)?)?);
     }
-    Ok(records)
+    Ok(found)
 }
 
 /// Whether the node has a cluster record. Fails if a directory does not belong to this node.
@@ -99,7 +103,7 @@ pub(super) fn has_record(
     identity_of(config, clock, directories)?;
     let mut has_any = false;
     directories.try_each(|all, top, _| {
-        has_any |= !records_in(all, top)?.is_empty();
+        has_any |= !found_in(all, top, |disk| read_small(disk, RECORD_FILE))?.is_empty();
         Ok(())
     })?;
     Ok(has_any)
@@ -143,9 +147,9 @@ pub(super) fn empty_directory(top: &Path) -> Result<(), ServeError> {
 
 /// The latest cluster record that any shard has stored. `None` without a readable record: [`open_data`] reports what is wrong.
 pub(super) fn stored_record(directories: &DataDirectories) -> Option<ClusterRecord> {
-    let stored = directories.working().filter_map(|(top, _)| records_in(directories, top).ok());
-    let read = |bytes: Bytes| RecordState::read(Some(&bytes[..]), None).ok()?.record;
-    stored.flatten().filter_map(read).max_by_key(|it| it.epoch)
+    let read = |disk: &Arc<dyn Disk>| Ok(load_record(|name| read_small(disk, name)).ok().flatten());
+    let stored = directories.working().filter_map(|(top, _)| found_in(directories, top, read).ok());
+    stored.flatten().max_by_key(|it| it.epoch)
 }
 
 /// Opens the stores and the tables, after the splits and moves that are due. This may take long, because the commit logs are replayed.
@@ -254,9 +258,7 @@ fn open_shard(
     boot_count: u64,
 ) -> Result<ShardData, ServeError> {
     let (Location::Own(path) | Location::Placeholder(path)) = &location;
-    let record = read_small(&disk, RECORD_FILE)?;
-    let vote = read_small(&disk, VOTE_FILE)?;
-    let mut record = RecordState::read(record.as_deref(), vote.as_deref())?;
+    let mut record = RecordState::load(|name| read_small(&disk, name))?;
     let continuity = read_small(&disk, CONTINUITY_FILE)?;
     let continuity = ContinuityState::read(continuity.as_deref())?;
     // If the scrub's progress cannot be read, the scrub starts from the beginning.
@@ -325,7 +327,7 @@ fn open_shard(
     Ok(ShardData { shard, opened, tables, recovered })
 }
 
-fn read_small(disk: &Arc<dyn Disk>, name: &str) -> Result<Option<Bytes>, SmallFileError> {
+fn read_small(disk: &Arc<dyn Disk>, name: &str) -> Result<Option<Bytes>, ServeError> {
     let loaded = SmallFile::new(disk.clone(), name).load()?;
     if let Some(repaired) = loaded.as_ref().and_then(|loaded| loaded.repaired.as_ref()) {
         tracing::warn!("{repaired}");

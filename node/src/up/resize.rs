@@ -10,7 +10,7 @@ use std::pin::pin;
 
 use quoit_cli::members::{stage_missing, start_plan};
 use quoit_client::{Client, ClientBuilder, ConnectError};
-use quoit_core::record::{RECORD_FILE, RecordState};
+use quoit_core::record::{StateError, load_record};
 use quoit_ring::layout::{Change, Rejected, Staged, apply};
 use quoit_ring::{ClusterRecord, NodeId, NodeName};
 use quoit_storage_files::disk::FileDisk;
@@ -28,7 +28,7 @@ pub(super) fn record_of(config: &Config) -> Option<ClusterRecord> {
 }
 
 fn record_in(folder: &Path) -> Option<ClusterRecord> {
-    RecordState::read(Some(&FileDisk::peek(folder, RECORD_FILE)?), None).ok()?.record
+    load_record::<StateError>(|name| Ok(FileDisk::peek(folder, name))).ok()?
 }
 
 /// The name of the node that is to get this id.
@@ -165,6 +165,8 @@ mod tests {
         ClusterId, Member, RingKey, Table, TableId, TableOptions, VnodeCount, Zone, assignment,
     };
     use quoit_storage::small_file::SmallFile;
+
+    use quoit_core::record::RECORD_FILE;
 
     use super::*;
 

@@ -156,12 +156,14 @@ fn a_shard_that_has_missed_a_record_in_all_members_gets_it_from_the_other_shards
         let folder = directory.join("n1/data/shards-2").join(shard);
         let up = launcher.start();
         up.run(&["shards", "2", "--yes"]);
-        let before = fs::read(folder.join("record.a")).expect("ours");
+        let copies = ["record.a", "record.b", "record-changes.a", "record-changes.b"];
+        let before = copies.map(|it| (folder.join(it), fs::read(folder.join(it))));
         up.run(&["tables", "create", "t"]);
         up.stop();
-        ["record.a", "record.b"]
-            .iter()
-            .for_each(|it| fs::write(folder.join(it), &before).expect("ours"));
+        for (path, content) in before {
+            _ = fs::remove_file(&path);
+            content.into_iter().for_each(|it| fs::write(&path, it).expect("ours"));
+        }
         let up = launcher.start();
         (0..16).for_each(|key| drop(up.run(&["put", "t", &key.to_string(), "v"])));
         up.stop();

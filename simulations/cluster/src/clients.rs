@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use quoit_core::random::Random;
 use quoit_core::{ConnectionId, Event as CoreEvent};
 use quoit_protocol::members::ANNOUNCED_RECORD;
-use quoit_protocol::{ClientRequest, ClientResponse, RecordAnswer};
+use quoit_protocol::{ClientRequest, ClientResponse, KnownTables, RecordAnswer};
 use quoit_ring::{ClusterId, ClusterRecord, HybridTime};
 use quoit_session::{
     Configuration, Effect, Event as SessionEvent, Instant, LinkFailure, LinkId, Operation,
@@ -31,6 +31,8 @@ struct Link {
     /// Arrival time of the last message to the node, and of the last answer: later ones arrive no
     /// earlier.
     arrived_us: [u64; 2],
+    /// The tables that the answers to requests may leave out.
+    known: BTreeMap<u64, KnownTables>,
 }
 
 pub(crate) struct Client {
@@ -199,7 +201,8 @@ impl SimulatedCluster {
 
     fn open_link(&mut self, client: usize, link: LinkId, node: usize) {
         let connection = ConnectionId(self.new_id());
-        let entry = Link { node, connection, open: false, arrived_us: [0; 2] };
+        let entry =
+            Link { node, connection, open: false, arrived_us: [0; 2], known: BTreeMap::new() };
         self.clients[client].links.insert(link, entry);
         let at_us = self.time_us + 2 * self.hop_us(client, node);
         self.queue.push(at_us, Event::ClientOpened { client: client as u16, link });
@@ -251,7 +254,9 @@ impl SimulatedCluster {
         let Some(&(client, link)) = self.connections.get(&connection) else { return };
         let node = self.clients[client].links[&link].node;
         let frame = self.receive(&[connection.0], frame);
-        let message = ClientRequest::read(&frame).expect("what a client sends can be read");
+        let mut message = ClientRequest::read(&frame).expect("what a client sends can be read");
+        let entry = self.clients[client].links.get_mut(&link).expect("a connection has its link");
+        entry.known.extend(message.take_known_tables().map(|known| (frame.request, known)));
         self.log(|| {
             beginning(format_args!(
                 "client {client} -> n{} #{} {message:?}",
@@ -272,7 +277,7 @@ impl SimulatedCluster {
         &mut self,
         connection: ConnectionId,
         request: u64,
-        message: &ClientResponse,
+        mut message: ClientResponse,
     ) {
         let Some(&(client, link)) = self.connections.get(&connection) else { return };
         let node = self.clients[client].node_of(link);
@@ -280,6 +285,11 @@ impl SimulatedCluster {
         let entry = self.clients[client].links.get_mut(&link).expect("a connection has its link");
         at_us = at_us.max(entry.arrived_us[1]);
         entry.arrived_us[1] = at_us;
+        if let (Some(known), ClientResponse::Record(answer)) =
+            (entry.known.remove(&request), &mut message)
+        {
+            answer.abridge(&known);
+        }
         let mut frame = BytesMut::new();
         message.put(request, &mut frame);
         self.queue.push(at_us, Event::ToClient { connection, frame });
@@ -288,7 +298,7 @@ impl SimulatedCluster {
     /// Lets a node send its cluster record to all clients that it has answered before.
     pub(crate) fn announce_record(&mut self, node: usize, record: &ClusterRecord) {
         let record = Some(record.clone().into());
-        let answer = Box::new(RecordAnswer { record, time: HybridTime::ZERO });
+        let answer = Box::new(RecordAnswer::new(record, HybridTime::ZERO));
         let message = ClientResponse::Record(answer);
         let of_node = self.connections.iter().filter(|(_, (client, link))| {
             let link = &self.clients[*client].links[link];
@@ -296,7 +306,7 @@ impl SimulatedCluster {
         });
         let connections: Vec<ConnectionId> = of_node.map(|(connection, _)| *connection).collect();
         for connection in connections {
-            self.send_response(connection, ANNOUNCED_RECORD, &message);
+            self.send_response(connection, ANNOUNCED_RECORD, message.clone());
         }
     }
 

@@ -23,6 +23,8 @@ pub struct SimulatedCluster {
     pub machines: Vec<Machine>,
     /// The hash and the log of all that has happened.
     pub trace: Trace,
+    /// The length of all frames that nodes and clients have received.
+    pub received_bytes: usize,
     pub(crate) seed: u64,
     born: WallTime,
     pub(crate) time_us: u64,
@@ -59,6 +61,7 @@ impl SimulatedCluster {
         Self {
             machines: machines.map(|(at, it)| Machine::new(it, born, seed, at)).collect(),
             trace: Trace::new(),
+            received_bytes: 0,
             clients: clients.map(|(at, it)| Client::new(it, cluster, count, seed, at)).collect(),
             seed,
             born,
@@ -128,6 +131,7 @@ impl SimulatedCluster {
         self.trace.add(&[self.time_us]);
         self.trace.add(numbers);
         self.trace.add_frame(&frame);
+        self.received_bytes += frame.len();
         let taken = take_frame(&mut frame, BODY_BYTES_MAX);
         taken.expect("the frame is intact").expect("the frame is complete")
     }

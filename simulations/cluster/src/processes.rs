@@ -150,7 +150,7 @@ impl SimulatedCluster {
             Effect::ToShard { to, letter } => self.send_letter(at, to, letter),
             Effect::Split(count) => self.split_soon(at.node, count),
             Effect::ToClient { connection, request, message } => {
-                self.send_response(connection, request, &message);
+                self.send_response(connection, request, message);
             }
             Effect::ToStorage { tag, request, until } => {
                 self.ask_storage(at, tag, request, until);

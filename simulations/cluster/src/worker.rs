@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
-use quoit_core::record::{RECORD_FILE, RecordState, VOTE_FILE};
+use quoit_core::record::RecordState;
 use quoit_core::{Instant, REFILL_FILE, Recovered, RefillMeter, SCRUB_FILE, ScrubState};
 use quoit_ring::{NodeId, ShardId};
 use quoit_storage::disk::Disk;
@@ -85,9 +85,9 @@ impl Worker {
     ) -> Result<(Self, Recovered, Vec<String>), String> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let load = |name| SmallFile::new(disk.clone(), name).load().map_err(|e| e.to_string());
-        let (record, vote) = (load(RECORD_FILE)?, load(VOTE_FILE)?);
-        let (record, vote) = (record.map(|it| it.bytes), vote.map(|it| it.bytes));
-        let record = RecordState::read(record.as_deref(), vote.as_deref());
+        let record = RecordState::load::<Box<dyn std::error::Error>>(|name| {
+            Ok(load(name)?.map(|it| it.bytes))
+        });
         let record = record.map_err(|error| error.to_string())?;
         let continuity = load(CONTINUITY_FILE)?.map(|it| it.bytes);
         let continuity = ContinuityState::read(continuity.as_deref());

@@ -144,7 +144,7 @@ impl World {
     pub(super) fn refresh_clients(&mut self, cluster: &mut SimulatedCluster) {
         for client in 0..cluster.client_count() {
             let id = RECORDS_FROM + cluster.new_id();
-            self.ask(cluster, client, id, Request::new(AskRecord {}), None, FORMING_US);
+            self.ask(cluster, client, id, Request::new(AskRecord::default()), None, FORMING_US);
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quoit_core::handshake::Genesis;
-use quoit_core::record::{RECORD_FILE, RecordState};
+use quoit_core::record::RECORD_FILE;
 use quoit_ring::layout::{Layout, Staged};
 use quoit_ring::{ClusterRecord, VnodeIndex};
 use quoit_simulated_cluster::{At, SimulatedCluster, Store, ids_of, node_id};
@@ -67,15 +67,14 @@ impl World {
         if lacking.is_empty() {
             return true;
         }
-        let (_, document) = &self.saved_record;
-        let newest = RecordState::read(Some(&document[..]), None);
-        let newest = newest.expect("nodes save valid records").record;
-        if newest.is_none_or(|record| record.member(node_id(node)).is_none()) {
+        let newest = self.saved_record.as_ref().expect("a node with contacts joins a cluster");
+        if newest.member(node_id(node)).is_none() {
             // The node was removed while its disk was lost.
             self.histories[node].standing = Standing::Gone;
             return false;
         }
-        let is_saved = lacking.iter().all(|file| file.save(document).is_ok());
+        let document = rmp_serde::to_vec(newest).expect("plain data");
+        let is_saved = lacking.iter().all(|file| file.save(&document).is_ok());
         if !is_saved {
             self.start_in(cluster, node, RETRY_US);
         }

@@ -1,7 +1,7 @@
 //! What the checkers see of a node's storage thread: its requests, its batches, and reads that run beside it.
 
 use quoit_core::event::{CoreTask, StorageAnswer, StorageRequest, Tag};
-use quoit_core::record::RECORD_FILE;
+use quoit_core::record::{CHANGES_FILE, RECORD_FILE};
 use quoit_ring::VnodeIndex;
 use quoit_simulated_cluster::{At, SimulatedCluster, SlowAnswer, Stored, Subject};
 use quoit_storage::codec;
@@ -82,7 +82,10 @@ impl World {
                 self.checks.actors.on_hints_changed(life, changes);
                 self.check_hints(cluster, at, changes);
             }
-            StorageRequest::Save { name: RECORD_FILE, bytes } => self.note_adopting(bytes),
+            StorageRequest::Save { name: RECORD_FILE | CHANGES_FILE, .. } => {
+                let newest = cluster.shard(at).core.decided_record();
+                self.note_adopting(newest.expect("the shard saves a record"));
+            }
             _ => {}
         }
     }

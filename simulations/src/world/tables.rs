@@ -4,13 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use quoit_client::{NewKind, NewTable};
-use quoit_core::record::RecordState;
 use quoit_protocol::{ChangeTables, TableChange};
 use quoit_ring::{
-    ClusterRecord, ConflictPolicy, Epoch, Level, NodeId, Placement, TableAlteration, TableId,
-    TableOptions,
+    ClusterRecord, ConflictPolicy, Level, NodeId, Placement, TableAlteration, TableId, TableOptions,
 };
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{SimulatedCluster, node_id};
@@ -389,14 +386,12 @@ impl World {
     }
 
     /// Records that a node begins to save a decided cluster record.
-    pub(super) fn note_adopting(&mut self, bytes: &Bytes) {
-        let state = RecordState::read(Some(&bytes[..]), None).expect("nodes save valid records");
-        let epoch = state.record.as_ref().map_or(Epoch(0), |record| record.epoch);
+    pub(super) fn note_adopting(&mut self, record: &ClusterRecord) {
         // The record of a recovery is not decided: it counts only once a node follows it.
-        let recoveries = |record: Option<&ClusterRecord>| record.map_or(0, recovery::count);
-        let is_decided = recoveries(state.record.as_ref()) <= recoveries(self.record.as_deref());
-        if is_decided && epoch > self.saved_record.0 {
-            self.saved_record = (epoch, bytes.clone());
+        let is_decided =
+            recovery::count(record) <= self.record.as_deref().map_or(0, recovery::count);
+        if is_decided && self.saved_record.as_ref().is_none_or(|saved| record.epoch > saved.epoch) {
+            self.saved_record = Some(record.clone());
         }
     }
 

@@ -119,7 +119,7 @@ fn all_requests_have_the_listed_facts() {
             "8 change Never unknown Table alter_table t: feed off, drop index by-day",
         ),
         (AskStatus {}.into(), "8 Observe Never - Status -"),
-        (AskRecord {}.into(), "8 Connect Hedged - - -"),
+        (AskRecord::default().into(), "8 Connect Hedged - - -"),
         (AcceptLoss { vnode: None }.into(), "8 Operate Never - Status accept_loss vnode all"),
         (AskRepair::default().into(), "8 Observe Never - Status -"),
         (
@@ -154,12 +154,12 @@ fn all_requests_have_the_listed_facts() {
         ),
         (crate::RunScrub {}.into(), "8 Operate Never - Status run_scrub"),
         (crate::snapshot::AskPartGaps { name: name() }.into(), "8 Observe Never - Status -"),
-        (crate::AskNewerRecord { have: Default::default() }.into(), "8 Connect Hedged - - -"),
+        (crate::AskNewerRecord::new(Default::default()).into(), "8 Connect Hedged - - -"),
         (
             crate::kept::AskKeptTables { since: Default::default() }.into(),
             "9 Connect Hedged - Status -",
         ),
-        (crate::rights::AskTable { name: name() }.into(), "9 Connect Hedged - Status -"),
+        (crate::rights::AskTable::new(name()).into(), "9 Connect Hedged - Status -"),
         (AskTime {}.into(), "8 Connect Never - - -"),
         (AskOrigins {}.into(), "8 Observe Never - Status -"),
         (

@@ -32,7 +32,7 @@ fn samples() -> [(TableChange, &'static [u8]); 4] {
 }
 
 fn request_of(change: TableChange) -> ClientRequest {
-    ChangeTables { change, deadline_ms: 5 }.into()
+    ChangeTables::new(change).within_ms(5).into()
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn samples() -> [(ClientRequest, &'static [u8]); 2] {
             b"\x92\xc4\x01k\xc4\x00\x93\xc4\x02if\x81\xa6Update\xc4\x03set\x93\xc2\xc3\xc2\x92\x92\x01\x02\x03\xc3\xc2",
         ),
         (
-            ChangeTables { change, deadline_ms: 5 }.into(),
+            ChangeTables::new(change).within_ms(5).into(),
             b"\x92\x81\xa9SetSchema\x95\xa1t\x04\x99\xa1t\x92\x92\xa2id\xa6Number\xc0\xc0\xc2\x00\xa0\x00\x92\x00\x00\x92\x00\x00\x90\x06\x05",
         ),
     ]

@@ -78,7 +78,7 @@ async fn requests_take_the_shortcut_once_the_node_has_accepted_it() {
     let (send, receive) = pair.client.open_bi().await.unwrap();
     let (outgoing, (events, _events)) = (Arc::new(Outgoing::default()), mpsc::channel(1));
     let ask = |request| {
-        outgoing.put(request, &quoit_protocol::AskRecord {}.into());
+        outgoing.put(request, &quoit_protocol::AskRecord::default().into());
         outgoing.flush();
     };
     let node = async {

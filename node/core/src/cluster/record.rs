@@ -17,6 +17,8 @@
 //! **A record of an earlier release** may lack a layout or an extension. The rest of the core sees it [reshaped](ClusterRecord::reshaped),
 //! and this node proposes that form as the next version. Until then, members of the previous release cannot repair with this node.
 //!
+//! **Deltas.** Messages and documents leave out the tables that their reader has ([`quoit_protocol::RecordDelta`]).
+//!
 //! **Shards.** Each shard follows the record by itself. Only the first one votes and proposes, also for the others.
 //!
 //! **A proposer that is gone.** Its record may be decided without any other node knowing: a member that leaves the
@@ -26,12 +28,14 @@
 mod acceptor;
 mod change_result;
 mod changes;
+mod following;
 mod members;
 pub(crate) mod messages;
 mod names;
 mod own_steps;
 mod proposer;
 mod recovered;
+mod saving;
 mod schemas;
 mod state;
 mod tables;
@@ -39,7 +43,7 @@ mod tracking;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quoit_protocol::SharedRecord;
+use quoit_protocol::{KnownTables, SharedRecord};
 use quoit_ring::layout::Change;
 use quoit_ring::{ClusterRecord, Epoch, Names, NodeId, ShardCount, ShardId, voter_count};
 
@@ -47,23 +51,18 @@ pub use acceptor::Vote;
 pub use change_result::ChangeResult;
 pub(crate) use members::OperatorChange;
 pub(crate) use own_steps::{OwnSteps, WantedSteps};
-pub use state::{RECORD_FILE, RecordState, VOTE_FILE};
+pub use state::{CHANGES_FILE, RECORD_FILE, RecordState, VOTE_FILE, load_record};
 
-use crate::event::{CoreTask, Effect, Effects, StorageRequest, Tag};
+use crate::event::{Effect, Effects};
 pub use crate::messages::document::StateError;
-use crate::messages::document::write_file;
 use crate::messages::handshake::{Genesis, record_hash};
-use crate::messages::peer::{AskRecord, Decided, NotMember, PeerMessage};
+use crate::messages::peer::{NotMember, PeerMessage};
 use crate::random::Random;
 use crate::time::Instant;
 use changes::PendingChange;
 use proposer::Proposal;
 use recovered::AfterEra;
-
-/// Minimum interval between requests for a record that a peer has announced.
-const ASK_EVERY_MS: u64 = 200;
-/// Minimum interval between requests to one peer that may have a newer record. Operations wait for the answer.
-const ASK_AGAIN_MS: u64 = 20;
+use saving::SavedWhole;
 
 /// One node's part in the consensus on the cluster record: follows the newest record, votes, and proposes changes.
 ///
@@ -91,6 +90,7 @@ pub struct RecordConsensus<O> {
     has_registers: bool,
     /// Decided records that are to be saved, oldest first. The first one is being saved, and comes into force when that returns.
     adopting: VecDeque<ClusterRecord>,
+    saved_whole: SavedWhole,
     /// A decided record that this node must not follow before its store has begun a new era.
     after_era: Option<AfterEra>,
     vote: Vote,
@@ -114,7 +114,7 @@ pub struct RecordConsensus<O> {
     own_changes: Vec<Change>,
     own_steps: WantedSteps,
     asked_at: Option<Instant>,
-    /// Peers that [`RecordConsensus::ask`] has asked in the last [`ASK_AGAIN_MS`].
+    /// Peers that [`RecordConsensus::ask`] has just asked.
     asked: BTreeMap<NodeId, Instant>,
     random: Random,
     /// Messages from this node to itself, as a proposer and as a voter.
@@ -178,6 +178,7 @@ impl<O: Clone> RecordConsensus<O> {
             current_hash: 0,
             has_registers: false,
             adopting: VecDeque::new(),
+            saved_whole: SavedWhole::default(),
             after_era: None,
             vote: state.vote,
             answers: VecDeque::new(),
@@ -332,47 +333,6 @@ impl<O: Clone> RecordConsensus<O> {
         [proposal, changes, self.propose_at, finish].into_iter().flatten().min()
     }
 
-    /// Handles the epoch that a peer has announced. If it is newer than this node's, asks the peer for the record.
-    pub fn on_epoch_seen(
-        &mut self,
-        from: NodeId,
-        epoch: Epoch,
-        now: Instant,
-        effects: &mut Effects,
-    ) {
-        let recently = self.asked_at.is_some_and(|at| now.ms_since(at) < ASK_EVERY_MS);
-        if epoch > self.epoch() && !recently {
-            self.asked_at = Some(now);
-            let message = AskRecord { have: self.epoch() }.into();
-            effects.push(Effect::ToPeer { to: from, request: 0, message });
-        }
-    }
-
-    /// Asks a peer for its record, if that is newer. Call this when the peer has refused a request because of another
-    /// record. Operations wait for the newer one, so this does not wait for the next ping.
-    pub fn ask(&mut self, peer: NodeId, now: Instant, effects: &mut Effects) {
-        self.asked.retain(|_, at| now.ms_since(*at) < ASK_AGAIN_MS);
-        if self.asked.contains_key(&peer) {
-            return;
-        }
-        self.asked.insert(peer, now);
-        let message = AskRecord { have: self.epoch() }.into();
-        effects.push(Effect::ToPeer { to: peer, request: 0, message });
-    }
-
-    /// [Asks](Self::ask) a peer for its record, if the peer follows a later epoch than this node.
-    pub(crate) fn catch_up_with(
-        &mut self,
-        peer: NodeId,
-        epoch: Epoch,
-        now: Instant,
-        effects: &mut Effects,
-    ) {
-        if epoch > self.epoch() && peer != self.node {
-            self.ask(peer, now, effects);
-        }
-    }
-
     /// Handles a message about the cluster record. Ignores all other messages.
     pub fn on_message(
         &mut self,
@@ -411,16 +371,24 @@ impl<O: Clone> RecordConsensus<O> {
             PeerMessage::Accept(accept) => self.on_accept(from, request, *accept, effects),
             PeerMessage::Promise(promise) => self.on_promise(from, *promise, now, effects),
             PeerMessage::Accepted(accepted) => self.on_accepted(from, accepted, now, effects),
-            PeerMessage::Decided(decided) => self.adopt(decided.record, effects),
+            PeerMessage::Decided(decided) => match decided.record.complete(self.newest()) {
+                Some(record) => self.adopt(record, effects),
+                None if decided.record.epoch() > self.newest_epoch() => {
+                    self.ask(from, now, effects)
+                }
+                None => {}
+            },
             PeerMessage::AskRecord(ask) if self.epoch() > ask.have => {
-                self.send_record(from, effects);
+                self.send_record(from, &ask.known, effects);
             }
             PeerMessage::NotMember(answer) => {
                 let NotMember { epoch, record } = *answer;
                 match record {
                     Some(record) => self.adopt(record, effects),
                     // The peer has missed the version with which this node became a member.
-                    None if self.epoch() > epoch => self.send_record(from, effects),
+                    None if self.epoch() > epoch => {
+                        self.send_record(from, &KnownTables::default(), effects);
+                    }
                     None => {}
                 }
             }
@@ -434,105 +402,12 @@ impl<O: Clone> RecordConsensus<O> {
         }
     }
 
-    fn send_record(&mut self, to: NodeId, effects: &mut Effects) {
-        if let Some(record) = self.decided().map(|it| ClusterRecord::clone(it)) {
-            self.send(to, 0, Box::new(Decided { record }).into(), effects);
-        }
-    }
-
     fn send(&mut self, to: NodeId, request: u64, message: PeerMessage, effects: &mut Effects) {
         if to == self.node {
             self.loopback.push_back(message);
         } else {
             effects.push(Effect::ToPeer { to, request, message });
         }
-    }
-
-    /// Saves a decided record, if it is newer than all that this node has. The record comes into force only when it is
-    /// durable: otherwise a restart could take this node back to an older one, under which it has stopped serving.
-    fn adopt(&mut self, record: ClusterRecord, effects: &mut Effects) {
-        let newest = self.newest().map_or(Epoch(0), |newest| newest.epoch);
-        if record.epoch <= newest || record.cluster != self.genesis.cluster {
-            if record.epoch == self.epoch() && record_hash(&record) != self.current_hash {
-                effects.push(Effect::Note(format!(
-                    "a peer has a different cluster record of version {}, which was ignored",
-                    record.epoch
-                )));
-            }
-            return;
-        }
-        // Clusters that were created with one secret have the same id.
-        if self.newest().is_some_and(|newest| newest.ring_key != record.ring_key) {
-            let text =
-                "a peer has sent the record of another cluster with the same id, which was ignored";
-            return effects.push(Effect::Note(text.to_owned()));
-        }
-        if let Err(error) = record.check() {
-            effects.push(Effect::Note(error.to_string()));
-            return;
-        }
-        // A former member never serves again. It could not even begin an era, because the members do not answer it.
-        let is_member = record.member(self.node).is_some();
-        if is_member && self.has_followed_lost_versions(&record) {
-            return self.follow_after_era(record);
-        }
-        if !is_member {
-            self.after_era = None;
-        }
-        self.save_record(record, effects);
-    }
-
-    fn save_record(&mut self, record: ClusterRecord, effects: &mut Effects) {
-        // A slow disk would fall ever further behind. But a client that waits here needs the very version of its change.
-        if self.changes.is_empty() {
-            self.adopting.truncate(1);
-        }
-        self.adopting.push_back(record);
-        if self.adopting.len() == 1 {
-            self.save_oldest(effects);
-        }
-    }
-
-    fn save_oldest(&self, effects: &mut Effects) {
-        if let Some(record) = self.adopting.front().filter(|_| self.has_disk) {
-            let request = StorageRequest::Save { name: RECORD_FILE, bytes: write_file(record) };
-            let tag = Tag::Core(CoreTask::Record);
-            effects.push(Effect::ToStorage { tag, request, until: None });
-        }
-    }
-
-    /// Whether a decided record waits although there is no disk to save it on.
-    pub(crate) fn has_unsaved_record(&self) -> bool {
-        !self.has_disk && !self.adopting.is_empty()
-    }
-
-    /// Handles the result of saving the oldest record in `adopting`. If the save failed, the record is dropped; pings
-    /// announce it again.
-    pub fn on_record_saved(
-        &mut self,
-        result: Result<(), String>,
-        now: Instant,
-        effects: &mut Effects,
-    ) {
-        let Some(record) = self.adopting.pop_front() else { return };
-        self.save_oldest(effects);
-        if let Err(reason) = result {
-            effects.push(Effect::Note(format!("the cluster record cannot be saved: {reason}")));
-            return;
-        }
-        let epoch = record.epoch;
-        self.put_into_force(record);
-        effects.push(Effect::Publish { key: "epoch", value: epoch.to_string() });
-        effects.extend(self.current().cloned().map(Box::new).map(Effect::FollowRecord));
-        if self.proposal.as_ref().is_some_and(|proposal| proposal.epoch <= epoch) {
-            self.proposal = None;
-        }
-        self.propose_at = None;
-        self.failed_tries = 0;
-        self.events.push(RecordEvent::NewRecord);
-        self.expect_new_era_again();
-        self.end_decided_changes();
-        self.work_on_changes(now, effects);
     }
 
     /// Gives up a proposal whose time has run out, makes the proposal that is due, and ends changes that are too late.
@@ -549,6 +424,11 @@ impl<O: Clone> RecordConsensus<O> {
         self.drain_loopback(now, effects);
         self.work_on_changes(now, effects);
     }
+}
+
+/// The tables that deltas may leave out for all who have this record. None while a member may run the previous release.
+fn known_to_members(record: Option<&ClusterRecord>) -> KnownTables {
+    record.filter(|it| it.is_upgraded()).map(KnownTables::exactly).unwrap_or_default()
 }
 
 #[cfg(test)]

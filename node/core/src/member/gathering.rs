@@ -134,7 +134,7 @@ mod tests {
         let answer = |epoch, time| {
             let record =
                 Some(ClusterRecord { epoch: Epoch(epoch), ..record(1, Vec::new()) }.into());
-            ClientResponse::from(Box::new(RecordAnswer { record, time: HybridTime(time) }))
+            ClientResponse::from(Box::new(RecordAnswer::new(record, HybridTime(time))))
         };
         assert_eq!(combined(vec![answer(9, 1), answer(8, 2), answer(9, 3)]), answer(8, 3));
     }

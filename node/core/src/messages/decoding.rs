@@ -11,7 +11,7 @@ use quoit_ring::{ClusterId, RingKey, TableId, Token};
 use quoit_storage::layout::StoredKey;
 
 use crate::cluster::continuity::ContinuityState;
-use crate::cluster::record::RecordState;
+use crate::cluster::record::{CHANGES_FILE, RECORD_FILE, RecordState, StateError, VOTE_FILE};
 use crate::feed::sweep::progress;
 use crate::messages::context;
 use crate::messages::decision::Decision;
@@ -111,16 +111,21 @@ pub fn contexts(bytes: &[u8]) {
 /// or progress of the scrub.
 pub fn documents(bytes: &[u8]) {
     let Some((&which, document)) = bytes.split_first() else { return };
+    let read = |names: &[&str], document: &[u8]| {
+        let load =
+            |name| Ok(names.contains(&name).then(|| bytes::Bytes::copy_from_slice(document)));
+        RecordState::load::<StateError>(load)
+    };
     match which % 4 {
         0 => {
-            let Ok(state) = RecordState::read(Some(document), None) else { return };
+            let Ok(state) = read(&[RECORD_FILE, CHANGES_FILE], document) else { return };
             let record = state.record.as_ref().expect("one was read");
-            let again = RecordState::read(Some(&write_file(record)), None);
+            let again = read(&[RECORD_FILE], &write_file(record));
             assert_eq!(again.ok().as_ref(), Some(&state), "what is written reads back");
         }
         1 => {
-            let Ok(state) = RecordState::read(None, Some(document)) else { return };
-            let again = RecordState::read(None, Some(&write_file(&state.vote)));
+            let Ok(state) = read(&[VOTE_FILE], document) else { return };
+            let again = read(&[VOTE_FILE], &write_file(&state.vote));
             assert_eq!(again.ok().as_ref(), Some(&state), "what is written reads back");
         }
         2 => {

@@ -108,7 +108,7 @@ impl NodeCore {
         let consensus = &self.cluster.consensus;
         let accepted = consensus.accepted().map(|(ballot, record)| AcceptedRecord {
             ballot: (ballot.round, ballot.node, ballot.nonce),
-            record: record.clone(),
+            record,
         });
         let copying: CopyingStatus = self.shard.membership.copying(&self.cluster.config);
         Members {

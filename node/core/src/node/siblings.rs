@@ -220,7 +220,7 @@ impl NodeCore {
         match question {
             Question::Time => {
                 let time = self.shard.clock.read(now.wall);
-                self.tell(to, Box::new(RecordAnswer { record: None, time }).into(), now, effects);
+                self.tell(to, Box::new(RecordAnswer::new(None, time)).into(), now, effects);
             }
             Question::Record => {
                 let message = admission::tell_record(&turn!(self, now, effects));

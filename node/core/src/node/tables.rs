@@ -95,7 +95,7 @@ impl NodeCore {
             return turn.refuse(Origin::Client { connection, request }, no_record());
         };
         let record = (record.epoch > have).then(|| record.clone());
-        let message = Box::new(RecordAnswer { record, time: turn.time() }).into();
+        let message = Box::new(RecordAnswer::new(record, turn.time())).into();
         turn.outbox.push(Effect::ToClient { connection, request, message });
     }
 

@@ -193,7 +193,7 @@ impl Bench {
         record.configurations[self.head().vnode.0 as usize].0 += 1;
         self.record = record.clone();
         assert!(matches!(
-            self.peer(2, 0, Box::new(Decided { record }))[0],
+            self.peer(2, 0, Box::new(Decided { record: record.into() }))[0],
             Effect::ToStorage { .. }
         ));
         self.storage(Tag::Core(CoreTask::Record), StorageAnswer::Saved(Ok(())))

@@ -25,7 +25,7 @@ fn next(bench: &Bench) -> ClusterRecord {
 }
 
 pub fn follow(bench: &mut Bench, record: &ClusterRecord) -> Effects {
-    bench.peer(2, 0, Box::new(Decided { record: record.clone() }));
+    bench.peer(2, 0, Box::new(Decided { record: record.clone().into() }));
     bench.storage(Tag::Core(CoreTask::Record), StorageAnswer::Saved(Ok(())))
 }
 
@@ -85,12 +85,14 @@ fn a_peer_that_is_no_member_learns_of_the_record_and_nothing_else() {
     assert_eq!(bench.peer(4, 0, ping()), answer(Some(record.clone())));
     assert_eq!(bench.peer(4, 0, Ping { epoch: Epoch(2), ..ping() }), answer(None));
     let prepare = Prepare { epoch: Epoch(3), ballot: Ballot::default() };
-    for message in [PeerMessage::from(prepare), AskRecord { have: Epoch(0) }.into()] {
+    for message in
+        [PeerMessage::from(prepare), AskRecord { have: Epoch(0), known: Default::default() }.into()]
+    {
         assert_eq!(bench.peer(4, 7, message), []);
     }
     // Or this node has missed that the peer joined.
     let later = ClusterRecord { epoch: Epoch(3), ..record };
-    let effects = bench.peer(4, 0, Box::new(Decided { record: later }));
+    let effects = bench.peer(4, 0, Box::new(Decided { record: later.into() }));
     assert!(matches!(effects[..], [Effect::ToStorage { tag: Tag::Core(CoreTask::Record), .. }]));
 }
 
@@ -243,7 +245,7 @@ fn a_member_with_lost_versions_distrusts_its_data_before_it_follows_a_recovered_
     let (mut bench, base) = bench_with_layout();
     follow(&mut bench, &ClusterRecord { epoch: Epoch(3), ..base.clone() });
     let recovered = recover(&base, &[], &[]).expect("all are left");
-    let decided = Box::new(Decided { record: recovered.clone() });
+    let decided = Box::new(Decided { record: recovered.clone().into() });
     let mut effects: VecDeque<Effect> = bench.peer(2, 0, decided).into();
     let mut saved = Vec::new();
     while let Some(effect) = effects.pop_front() {

@@ -47,7 +47,7 @@ impl EventLoop {
             let roles = self.file_rules.borrow_and_update().roles.clone();
             let changed = self.callers.set_rules(roles);
             if let Some(record) = self.core.record().filter(|_| self.shard.is_first()) {
-                self.announce(record.clone(), changed);
+                self.announce(record.clone(), changed, None);
             }
             self.files_report = None;
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use quoit_core::event::{Effect, Effects, Event, StorageRequest};
 use quoit_core::{ConnectionId, Now, Spent};
 use quoit_protocol::members::ANNOUNCED_RECORD;
-use quoit_protocol::{ClientResponse, RecordAnswer};
+use quoit_protocol::{ClientResponse, KnownTables, RecordAnswer};
 use quoit_ring::{ClusterRecord, HybridTime};
 use quoit_storage::layout::StoredKey;
 
@@ -79,22 +79,38 @@ impl EventLoop {
             is_renamed || record.table_by_id(*id).is_none() && record.table(name).is_some()
         };
         let has_new_names = std::mem::replace(&mut self.table_names, names).iter().any(has_moved);
-        if self.members != record.members || has_new_stage || has_new_names {
-            self.members.clone_from(&record.members);
-            if self.shard.is_first() {
-                self.announce(record, self.callers.informed().collect());
-            }
+        let has_new_members = self.members != record.members;
+        self.members.clone_from(&record.members);
+        if !self.shard.is_first() {
+            return;
+        }
+        let shown = KnownTables::exactly(&record.for_clients());
+        let before = std::mem::replace(&mut self.shown_tables, shown);
+        if has_new_members || has_new_stage || has_new_names {
+            // A client that has missed a version asks for what it lacks. After a change of the members, it might find nobody to ask.
+            let known = Some(&before).filter(|_| !has_new_members);
+            self.announce(record, self.callers.informed().collect(), known);
         }
     }
 
-    /// Sends a record to these clients, although they have not asked for it.
-    pub(super) fn announce(&self, record: ClusterRecord, clients: Vec<ConnectionId>) {
-        let answer = RecordAnswer { record: Some(record.into()), time: HybridTime::ZERO };
+    /// Sends a record to these clients, although they have not asked for it. Leaves out the `known` tables.
+    pub(super) fn announce(
+        &self,
+        record: ClusterRecord,
+        clients: Vec<ConnectionId>,
+        known: Option<&KnownTables>,
+    ) {
+        let answer = RecordAnswer::new(Some(record.into()), HybridTime::ZERO);
         let mut message = ClientResponse::from(Box::new(answer));
         self.relocation.adapt(&mut message);
         for group in self.callers.with_equal_records(clients) {
             let mut adapted = message.clone();
             self.callers.adapt(group[0], &mut adapted);
+            if let (ClientResponse::Record(answer), Some(known)) = (&mut adapted, known)
+                && !self.callers.is_previous(group[0])
+            {
+                answer.abridge(known);
+            }
             self.transport.announce(group.into_iter(), ANNOUNCED_RECORD, &adapted);
         }
     }
@@ -115,6 +131,7 @@ impl EventLoop {
         self.callers.end(connection, request, &message, &self.metrics);
         self.callers.adapt(connection, &mut message);
         self.relocation.adapt(&mut message);
+        self.callers.abridge((connection, request), &mut message);
         match &mut message {
             ClientResponse::Welcome(welcome) => {
                 welcome.shard_ports = self.shards.ports().to_vec();

@@ -216,6 +216,7 @@ impl EventLoop {
             members: Vec::new(),
             rescaling_stage: None,
             table_names: Vec::new(),
+            shown_tables: quoit_protocol::KnownTables::default(),
             relocation: parts.relocation,
             directories: parts.directories,
             disk_questions: parts.disk_questions,

@@ -371,7 +371,7 @@ mod tests {
 
     fn asks(client: u64, request: u64) -> Inbound {
         let connection = ConnectionId(client);
-        Inbound::Client { connection, request, message: AskRecord {}.into() }
+        Inbound::Client { connection, request, message: AskRecord::default().into() }
     }
 
     fn taken(queue: &mut InboundQueue) -> Vec<(u64, u64)> {

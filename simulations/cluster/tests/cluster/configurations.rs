@@ -25,7 +25,7 @@ fn follow(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
     change(&mut record);
     for id in &running {
         let from = if *id == node(1) { node(2) } else { node(1) };
-        world.tell(from, *id, Box::new(Decided { record: record.clone() }));
+        world.tell(from, *id, Box::new(Decided { record: record.clone().into() }));
     }
     world.run_until("all follow the new version", |world| {
         running.iter().all(|id| world.core(*id).epoch() >= record.epoch)

@@ -169,7 +169,7 @@ fn hints_of_a_dropped_table_are_dropped() {
     (0..20).map(named).for_each(|key| write(&mut world, 1, table, key, "v"));
     world.run_ms(1_000);
     let change = TableChange::Drop { name: "t".to_owned() };
-    world.ask(node(1), ChangeTables { change, deadline_ms: 20_000 });
+    world.ask(node(1), ChangeTables::new(change).within_ms(20_000));
     world.recover_all();
     world.run_ms(5_000);
     assert_eq!(waiting(&mut world, node(1)), 0);
@@ -232,7 +232,7 @@ fn dropping_a_table_while_its_hints_are_delivered_closes_no_connection() {
         let delay_ms = world.random.below(3_000);
         world.run_ms(delay_ms);
         let change = TableChange::Drop { name: "t".to_owned() };
-        world.ask(node(2), ChangeTables { change, deadline_ms: 5_000 });
+        world.ask(node(2), ChangeTables::new(change).within_ms(5_000));
         expect_delivered(&mut world, other, &["a", "b", "c", "d", "e", "f"]);
         let counters = counters(&world, node(1));
         assert_eq!(counters.noted, counters.delivered + counters.table_dropped, "seed {seed}");

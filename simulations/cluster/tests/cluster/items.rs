@@ -31,7 +31,7 @@ struct Client {
     edits: u64,
 }
 
-fn keys(name: &str) -> SchemaKeys {
+pub fn keys(name: &str) -> SchemaKeys {
     SchemaKeys { partition: SchemaKey::new(name, SchemaKeyType::String), sort: None }
 }
 

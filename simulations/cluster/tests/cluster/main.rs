@@ -15,6 +15,7 @@ mod continuity;
 mod damage;
 mod datacenters;
 mod deaths;
+mod deltas;
 mod distant_repair;
 mod durability;
 mod expiry;

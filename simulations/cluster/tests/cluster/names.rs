@@ -220,7 +220,7 @@ fn two_clusters_with_one_secret_do_not_mix() {
     world.run_ms(5_000);
     assert_eq!(world.core(node(3)).incarnation(), None, "no member has answered the stranger");
 
-    world.tell(node(2), node(1), Box::new(Decided { record: foreign }));
+    world.tell(node(2), node(1), Box::new(Decided { record: foreign.into() }));
     world.run_ms(1_000);
     assert_eq!((world.record(node(1)), world.record(node(2))), (&own, &own));
 }

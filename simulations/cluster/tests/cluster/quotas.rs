@@ -23,7 +23,7 @@ fn change_of(table: TableId, changes: &[QuotaChange]) -> ChangeTables {
         changes: changes.to_vec(),
         since: Epoch(0),
     };
-    ChangeTables { change, deadline_ms: 10_000 }
+    ChangeTables::new(change).within_ms(10_000)
 }
 
 /// Creates a table with a quota, and one without.
@@ -105,7 +105,7 @@ fn creation_of_volumes(name: &str) -> ChangeTables {
     let (name, options) = (name.to_owned(), options(ConflictPolicy::Register));
     let change =
         TableChange::CreateForVolumes { name, options, datacenters: Vec::new(), since: Epoch(0) };
-    ChangeTables { change, deadline_ms: 10_000 }
+    ChangeTables::new(change).within_ms(10_000)
 }
 
 #[test]

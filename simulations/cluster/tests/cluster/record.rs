@@ -27,11 +27,11 @@ impl Decided {
 pub fn create(name: &str) -> ChangeTables {
     let change =
         TableChange::Create { name: name.to_owned(), options: options(ConflictPolicy::Latest) };
-    ChangeTables { change, deadline_ms: 20_000 }
+    ChangeTables::new(change).within_ms(20_000)
 }
 
 pub fn drop_table(name: &str) -> ChangeTables {
-    ChangeTables { change: TableChange::Drop { name: name.to_owned() }, deadline_ms: 20_000 }
+    ChangeTables::new(TableChange::Drop { name: name.to_owned() }).within_ms(20_000)
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_table_is_created_once_and_dropped_once() {
     assert_eq!(world.core(node(2)).epoch(), epoch, "it was there already");
     let other =
         TableChange::Create { name: "a".into(), options: options(ConflictPolicy::Siblings) };
-    let other = ChangeTables { change: other, deadline_ms: 1_000 };
+    let other = ChangeTables::new(other).within_ms(1_000);
     let ClientResponse::Failure(failure) = world.ask(node(2), other) else { panic!("it differs") };
     assert_eq!(failure.code, FailureCode::Invalid);
     let id = world.record(node(2)).table("a").expect("it is there").id;
@@ -258,12 +258,12 @@ fn a_record_is_decided_although_the_voters_are_too_distant_for_the_first_attempt
 #[test]
 fn a_client_that_has_the_record_gets_an_answer_without_it() {
     let mut world = World::new(1, 3);
-    let refused = world.ask(node(1), AskNewerRecord { have: Epoch(1) });
+    let refused = world.ask(node(1), AskNewerRecord::new(Epoch(1)));
     assert!(matches!(refused, ClientResponse::Failure(_)), "no record is decided: {refused:?}");
     world.form();
     let epoch = world.core(node(1)).epoch().0;
     for (have, is_sent) in [(epoch - 1, true), (epoch, false), (epoch + 1, false)] {
-        let answer = world.ask(node(1), AskNewerRecord { have: Epoch(have) });
+        let answer = world.ask(node(1), AskNewerRecord::new(Epoch(have)));
         let ClientResponse::Record(answer) = answer else { panic!("{answer:?}") };
         assert_eq!(answer.record.is_some(), is_sent, "{have}");
     }

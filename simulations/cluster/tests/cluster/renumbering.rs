@@ -12,7 +12,7 @@ const KEYS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k",
 /// Passes a version of the record to a node, as if it had been decided.
 fn tell(world: &mut World, to: NodeId, record: &ClusterRecord) {
     let from = node(1 + to.0 % 3);
-    world.tell(from, to, Box::new(Decided { record: record.clone() }));
+    world.tell(from, to, Box::new(Decided { record: record.clone().into() }));
 }
 
 /// Lets all nodes follow the first version with a layout. As in a real cluster, it stages a change and leaves the

@@ -109,7 +109,7 @@ fn the_data_of_a_dropped_table_is_deleted_soon_and_does_not_return() {
     // One node gets the new record only later.
     world.crash(node(2), false);
     let change = TableChange::Drop { name: "t".to_owned() };
-    world.ask(node(1), ChangeTables { change, deadline_ms: 20_000 });
+    world.ask(node(1), ChangeTables::new(change).within_ms(20_000));
     world.run_ms(3_000);
     world.recover_all();
     world.run_ms(5_000);

@@ -18,7 +18,7 @@ fn formed(seed: u64) -> World {
 }
 
 fn request(change: TableChange) -> ChangeTables {
-    ChangeTables { change, deadline_ms: 20_000 }
+    ChangeTables::new(change).within_ms(20_000)
 }
 
 /// Sends all changes at once. Returns the code of each refusal, and the number of versions that the changes have taken.

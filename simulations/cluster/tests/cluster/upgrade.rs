@@ -21,7 +21,7 @@ fn of_first_release(world: &mut World) -> ClusterRecord {
     let record = ClusterRecord { tables, table_id_next: TableId(2), ..first.expect("valid") };
     for id in world.ids() {
         let from = if id == node(1) { node(2) } else { node(1) };
-        world.tell(from, id, Box::new(Decided { record: record.clone() }));
+        world.tell(from, id, Box::new(Decided { record: record.clone().into() }));
     }
     world.run_until("all have a record", |it| it.ids().iter().all(|id| it.core(*id).epoch().0 > 0));
     record

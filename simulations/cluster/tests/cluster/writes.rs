@@ -131,7 +131,7 @@ fn a_dropped_table_refuses_requests_and_a_new_one_of_its_name_is_empty() {
     let (mut world, table) = World::with_table(7, 3, options(ConflictPolicy::Latest));
     world.put(node(1), table, put("k", "v")).expect("a quorum is up");
     let change = quoit_protocol::TableChange::Drop { name: "t".to_owned() };
-    let request = world.send(node(2), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+    let request = world.send(node(2), quoit_protocol::ChangeTables::new(change).within_ms(5_000));
     assert!(matches!(world.wait(request), ClientResponse::Record(_)));
     world.run_ms(2_000);
     for id in world.ids() {
@@ -153,7 +153,7 @@ fn a_node_with_an_older_record_refuses_requests_and_then_gets_the_newer_one() {
         name: "u".to_owned(),
         options: options(ConflictPolicy::Latest),
     };
-    let request = world.send(node(1), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+    let request = world.send(node(1), quoit_protocol::ChangeTables::new(change).within_ms(5_000));
     assert!(matches!(world.wait(request), ClientResponse::Record(_)));
     let table = world.record(node(1)).table("u").expect("just made").id;
     world.run_ms(10);
@@ -178,7 +178,7 @@ fn requests_wait_for_a_replica_that_has_not_saved_the_record_with_their_new_tabl
         let change =
             quoit_protocol::TableChange::Create { name: "u".to_owned(), options: options(policy) };
         let request =
-            world.send(node(1), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+            world.send(node(1), quoit_protocol::ChangeTables::new(change).within_ms(5_000));
         assert!(matches!(world.wait(request), ClientResponse::Record(_)));
         assert_eq!(world.record(node(3)).table("u"), None);
         let table = world.record(node(1)).table("u").expect("just made").id;

@@ -48,7 +48,7 @@ fn a_member_that_has_moved_is_tried_at_once_whatever_its_back_off() {
     while world.now < Instant(60 * SECOND) {
         world.next();
     }
-    let answer = RecordAnswer { record: Some(moved(&[1, 12]).into()), time: HybridTime::ZERO };
+    let answer = RecordAnswer::new(Some(moved(&[1, 12]).into()), HybridTime::ZERO);
     let response = Box::new(answer).into();
     let effects =
         world.handle(Event::Received { link: LinkId(1), request: ANNOUNCED_RECORD, response });

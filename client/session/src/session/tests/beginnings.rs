@@ -11,7 +11,7 @@ fn after_a_pause(world: &mut World) -> Vec<Sent> {
 }
 
 fn time(milliseconds: u64) -> Box<RecordAnswer> {
-    Box::new(RecordAnswer { record: None, time: HybridTime::ZERO.plus_ms(milliseconds) })
+    Box::new(RecordAnswer::new(None, HybridTime::ZERO.plus_ms(milliseconds)))
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn step(world: &mut World, audit: &mut Audit, kind: u8, at: u64) -> Vec<Effect> 
         (0, _) => world.submit(get()).1,
         (1, _) if at.is_multiple_of(3) => world.submit(change(KeyCondition::Absent, None)).1,
         (1, _) => world.submit(put(at.is_multiple_of(2))).1,
-        (2, _) => world.submit(Request::new(AskRecord {})).1,
+        (2, _) => world.submit(Request::new(AskRecord::default())).1,
         (3, _) => {
             world.now = world.now.plus_us(at % SECOND);
             world.tick()

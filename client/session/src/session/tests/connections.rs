@@ -56,7 +56,7 @@ fn a_write_without_a_connection_waits_until_its_deadline_and_fails() {
 fn a_session_refuses_a_node_of_another_cluster_at_once() {
     let mut world = World::new();
     world.tick();
-    let (id, _) = world.submit(Request::new(AskRecord {}));
+    let (id, _) = world.submit(Request::new(AskRecord::default()));
     let (link, request) = (LinkId(1), world.hello(LinkId(1)));
     let other = ClusterRecord { cluster: ClusterId(8), ..record(1, 3) };
     let effects = world.handle(Event::Received { link, request, response: welcome(1, other) });

@@ -13,7 +13,7 @@ fn members(node: u64, record: ClusterRecord) -> ClientResponse {
 }
 
 fn announced(link: LinkId, record: ClusterRecord) -> Event {
-    let answer = RecordAnswer { record: Some(record.into()), time: HybridTime(10) };
+    let answer = RecordAnswer::new(Some(record.into()), HybridTime(10));
     Event::Received { link, request: ANNOUNCED_RECORD, response: Box::new(answer).into() }
 }
 

@@ -6,7 +6,7 @@ use quoit_ring::{Epoch, HybridTime, TableOptions};
 use super::*;
 
 fn answer_with(epoch: u64) -> Box<RecordAnswer> {
-    Box::new(RecordAnswer { record: Some(record(epoch, 3).into()), time: HybridTime::ZERO })
+    Box::new(RecordAnswer::new(Some(record(epoch, 3).into()), HybridTime::ZERO))
 }
 
 #[test]
@@ -39,9 +39,9 @@ fn a_creation_that_has_found_no_majority_ends_as_not_done() {
 #[test]
 fn a_record_that_the_session_has_is_not_sent_again() {
     let mut world = World::connected(3);
-    let absent = || Box::new(RecordAnswer { record: None, time: HybridTime::ZERO });
-    let (id, asked) = world.send(Request::new(AskRecord {}));
-    assert_eq!(asked.message, AskNewerRecord { have: Epoch(1) }.into());
+    let absent = || Box::new(RecordAnswer::new(None, HybridTime::ZERO));
+    let (id, asked) = world.send(Request::new(AskRecord::default()));
+    assert_eq!(asked.message, AskNewerRecord::new(Epoch(1)).into());
     let outcome = ended(world.answer(&asked, absent()), id);
     assert_eq!(outcome, Ok(Answer::Record(Arc::new(record(1, 3)))));
 }

@@ -1,5 +1,6 @@
 //! The voter's side of a Paxos round. Promises and votes are durable before they are sent.
 
+use quoit_protocol::RecordDelta;
 use quoit_ring::{ClusterRecord, Epoch, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -17,22 +18,24 @@ pub struct Vote {
     pub epoch: Epoch,
     /// The greatest ballot that was promised. Lower ballots are refused.
     pub promised: Ballot,
-    /// The record that was accepted last, with its ballot.
-    pub accepted: Option<(Ballot, ClusterRecord)>,
+    /// The record that was accepted last, with its ballot. The version before completes it.
+    pub accepted: Option<(Ballot, RecordDelta)>,
 }
 
 impl<O: Clone> RecordConsensus<O> {
     /// The record that this node has accepted as a voter, if it is newer than the one in force. It may be decided
     /// already.
-    pub fn accepted(&self) -> Option<&(Ballot, ClusterRecord)> {
-        self.vote.accepted.as_ref().filter(|(_, record)| record.epoch > self.epoch())
+    pub fn accepted(&self) -> Option<(Ballot, ClusterRecord)> {
+        let (ballot, record) =
+            self.vote.accepted.as_ref().filter(|it| it.1.epoch() > self.epoch())?;
+        Some((*ballot, record.complete(self.current())?))
     }
 
-    /// Whether this node may vote on a version now. If the version is already decided, sends the record to the
-    /// proposer.
+    /// Whether this node may vote on a version now. If the version is already decided, tells the proposer.
     fn may_vote(&mut self, from: NodeId, epoch: Epoch, effects: &mut Effects) -> bool {
         if epoch <= self.epoch() {
-            self.send_record(from, effects);
+            // Mostly the proposer has the record by now. If it has not, it asks for the tables that it lacks.
+            self.send_record(from, &super::known_to_members(self.current()), effects);
             return false;
         }
         // A node that lacks an earlier record does not know the voters of this version. And a node that has lost its
@@ -79,11 +82,10 @@ impl<O: Clone> RecordConsensus<O> {
         accept: Accept,
         effects: &mut Effects,
     ) {
-        let epoch = accept.record.epoch;
-        if accept.record.check().is_err()
-            || accept.record.cluster != self.genesis.cluster
-            || !self.may_vote(from, epoch, effects)
-        {
+        let epoch = accept.record.epoch();
+        let is_valid = |it: ClusterRecord| it.check().is_ok() && it.cluster == self.genesis.cluster;
+        let is_valid = accept.record.complete(self.current()).is_some_and(is_valid);
+        if !self.may_vote(from, epoch, effects) || !is_valid {
             return;
         }
         let accepted = accept.ballot >= self.vote.promised;

@@ -1,5 +1,8 @@
 //! Messages about the cluster record: the Paxos round that decides its next version, and how nodes get a decided one.
+//!
+//! The records of a round may leave out the tables of the version before, which all who take part in the round follow.
 
+use quoit_protocol::{KnownTables, RecordDelta};
 use quoit_ring::{ClusterRecord, Epoch};
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +40,7 @@ pub struct Promise {
     /// refused.
     pub ballot: Ballot,
     /// The record that this voter has accepted last, with its ballot.
-    pub accepted: Option<(Ballot, ClusterRecord)>,
+    pub accepted: Option<(Ballot, RecordDelta)>,
 }
 
 /// Paxos, phase 2a: asks a voter to accept a record.
@@ -46,7 +49,7 @@ pub struct Accept {
     /// The ballot.
     pub ballot: Ballot,
     /// The record. Its epoch is the version that is being decided.
-    pub record: ClusterRecord,
+    pub record: RecordDelta,
 }
 
 /// Paxos, phase 2b: the answer to [`Accept`].
@@ -63,8 +66,8 @@ pub struct Accepted {
 /// Announces a decided record. Also the answer to [`AskRecord`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decided {
-    /// The record.
-    pub record: ClusterRecord,
+    /// The record. A receiver that cannot complete it asks for it.
+    pub record: RecordDelta,
 }
 
 /// Asks for the cluster record, if the receiver has a newer one.
@@ -72,6 +75,9 @@ pub struct Decided {
 pub struct AskRecord {
     /// Version of the sender's record; 0 without a record.
     pub have: Epoch,
+    /// The tables that the answer may leave out.
+    #[serde(default, skip_serializing_if = "KnownTables::is_empty")]
+    pub known: KnownTables,
 }
 
 /// The answer to a [`Ping`](crate::messages::peer::Ping) from a node that is no member by the answering node's record.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quoit_protocol::RecordDelta;
 use quoit_ring::layout::{apply_valid, separated};
 use quoit_ring::{ClusterRecord, Epoch, Naming, NodeId, RingKey, assignment};
 
-use super::RecordConsensus;
+use super::{RecordConsensus, known_to_members};
 use crate::event::{Effect, Effects};
 use crate::messages::peer::{Accept, Accepted, Ballot, Decided, Prepare, Promise};
 use crate::time::Instant;
@@ -126,7 +127,15 @@ impl<O: Clone> RecordConsensus<O> {
         if promise.ballot < proposal.ballot {
             return;
         }
-        proposal.promises.insert(from, promise.accepted);
+        let accepted = match promise.accepted {
+            Some((ballot, record)) => match record.complete(self.current.as_deref()) {
+                Some(record) => Some((ballot, record)),
+                // The voter follows another record of this epoch. Its promise must not count as one without a record.
+                None => return,
+            },
+            None => None,
+        };
+        proposal.promises.insert(from, accepted);
         if !proposal.is_majority(proposal.promises.len()) {
             return;
         }
@@ -144,10 +153,11 @@ impl<O: Clone> RecordConsensus<O> {
 
     /// Begins phase 2.
     fn ask_to_accept(&mut self, record: ClusterRecord, effects: &mut Effects) {
+        let delta = RecordDelta::new(&record, &known_to_members(self.current()));
         let proposal = self.proposal.as_mut().expect("phase 1 has just ended");
         proposal.accepting = true;
-        proposal.record = Some(record.clone());
-        let accept = Accept { ballot: proposal.ballot, record };
+        proposal.record = Some(record);
+        let accept = Accept { ballot: proposal.ballot, record: delta };
         for voter in proposal.voters.clone() {
             self.send(voter, 0, Box::new(accept.clone()).into(), effects);
         }
@@ -183,12 +193,13 @@ impl<O: Clone> RecordConsensus<O> {
         }
         let record = proposal.record.take().expect("phase 2 has a record");
         self.proposal = None;
+        let delta = RecordDelta::new(&record, &known_to_members(self.current()));
         // Members that the record lacks must hear that they have left.
         let gone = self.members().filter(|member| record.member(*member).is_none());
         let members: Vec<NodeId> =
             record.members.iter().map(|member| member.id).chain(gone).collect();
         for member in members {
-            let decided = Box::new(Decided { record: record.clone() });
+            let decided = Box::new(Decided { record: delta.clone() });
             self.send(member, 0, decided.into(), effects);
         }
     }
@@ -215,20 +226,22 @@ impl<O: Clone> RecordConsensus<O> {
         if due > now || !self.may_propose(now) {
             return;
         }
-        if let Some((_, record)) = self.vote.accepted.clone() {
-            // The voters would refuse a lower ballot.
-            self.round_seen = self.round_seen.max(self.vote.promised.round);
-            self.propose(Some(record), now, effects);
-            self.drain_loopback(now, effects);
-        }
+        let Some((_, record)) = self.accepted() else {
+            self.finish_at = None;
+            return;
+        };
+        // The voters would refuse a lower ballot.
+        self.round_seen = self.round_seen.max(self.vote.promised.round);
+        self.propose(Some(record), now, effects);
+        self.drain_loopback(now, effects);
     }
 
     /// Number of voters that propose the accepted record before this node does. `None` if this node has nothing to
     /// finish.
     fn finishing_rank(&self) -> Option<u64> {
         let current = self.current.as_deref()?;
-        let (_, accepted) = self.accepted()?;
-        let is_next = accepted.epoch.0 == current.epoch.0 + 1;
+        let (_, accepted) = self.vote.accepted.as_ref()?;
+        let is_next = accepted.epoch().0 == current.epoch.0 + 1;
         let rank = current.voters.iter().take_while(|voter| **voter != self.node).count();
         (is_next && self.shard.is_first() && self.is_named()).then_some(rank as u64)
     }

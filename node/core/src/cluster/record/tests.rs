@@ -7,7 +7,8 @@ use quoit_ring::{
 };
 
 use super::*;
-use crate::messages::peer::{Accept, Accepted, Prepare, Promise};
+use crate::event::{CoreTask, StorageRequest, Tag};
+use crate::messages::peer::{Accept, Accepted, Decided, Prepare, Promise};
 use crate::turn::bench::member;
 
 type Voter = RecordConsensus<u32>;
@@ -83,7 +84,7 @@ fn save(voter: &mut Voter, result: Result<(), String>) -> Vec<PeerMessage> {
 
 /// Tells the voter of a decided record, and saves the record.
 fn follow(voter: &mut Voter, record: &ClusterRecord) -> (Vec<PeerMessage>, RecordEvents) {
-    deliver(voter, 2, Box::new(Decided { record: record.clone() }));
+    deliver(voter, 2, Box::new(Decided { record: record.clone().into() }));
     save_record(voter)
 }
 
@@ -101,16 +102,24 @@ fn messages(effects: Effects) -> Vec<PeerMessage> {
     effects.into_iter().filter_map(message).collect()
 }
 
+/// The record that the voter [proposes](proposed).
+fn proposed_record(voter: &mut Voter, asked: &[PeerMessage]) -> ClusterRecord {
+    proposed(voter, asked)
+        .record
+        .complete(voter.current())
+        .expect("the voter has the record before")
+}
+
 fn prepare(round: u64, node: u64) -> PeerMessage {
     Prepare { epoch: Epoch(1), ballot: ballot(round, node) }.into()
 }
 
 fn accept(round: u64, node: u64, record: ClusterRecord) -> PeerMessage {
-    Box::new(Accept { ballot: ballot(round, node), record }).into()
+    Box::new(Accept { ballot: ballot(round, node), record: record.into() }).into()
 }
 
 fn promise(round: u64, node: u64, accepted: Option<(u64, u64, ClusterRecord)>) -> PeerMessage {
-    let accepted = accepted.map(|(round, node, record)| (ballot(round, node), record));
+    let accepted = accepted.map(|(round, node, record)| (ballot(round, node), record.into()));
     Box::new(Promise { epoch: Epoch(1), ballot: ballot(round, node), accepted }).into()
 }
 
@@ -149,7 +158,8 @@ fn a_vote_survives_a_restart() {
     else {
         panic!("a vote is saved")
     };
-    let state = RecordState::read(None, Some(&bytes[..])).expect("as it was written");
+    let load = |name| Ok::<_, StateError>((name == VOTE_FILE).then(|| bytes.clone()));
+    let state = RecordState::load(load).expect("as it was written");
     let mut after = Voter::new(NodeId(1), genesis(), state, Random::new(9), Instant(0));
     assert_eq!(messages(deliver(&mut after, 3, prepare(4, 3))), [], "the disk may be an old copy");
     vote_as(&mut after, 0);
@@ -186,9 +196,13 @@ fn a_proposer_proposes_the_record_that_a_voter_has_accepted() {
     let older = crate::messages::peer::Ballot { round: 0, node: 2, nonce: 1 };
     let newer = crate::messages::peer::Ballot { round: 0, node: 3, nonce: 0 };
     // Its own promise is not saved yet, so the two others are the majority.
-    assert_eq!(messages(deliver(&mut proposer, 2, promise_with(Some((older, record(8)))))), []);
-    let effects = messages(deliver(&mut proposer, 3, promise_with(Some((newer, record(9))))));
-    let accept: PeerMessage = Box::new(Accept { ballot, record: record(9) }).into();
+    assert_eq!(
+        messages(deliver(&mut proposer, 2, promise_with(Some((older, record(8).into()))))),
+        []
+    );
+    let effects =
+        messages(deliver(&mut proposer, 3, promise_with(Some((newer, record(9).into())))));
+    let accept: PeerMessage = Box::new(Accept { ballot, record: record(9).into() }).into();
     assert_eq!(effects, [accept.clone(), accept]);
 }
 
@@ -224,7 +238,7 @@ fn two_attempts_never_share_a_ballot_even_after_a_restart() {
 #[test]
 fn a_node_that_is_behind_gets_the_record_and_does_not_vote() {
     let mut ahead = new_voter_with(&record(1));
-    let decided: PeerMessage = Box::new(Decided { record: record(1) }).into();
+    let decided: PeerMessage = Box::new(Decided { record: record(1).into() }).into();
     let sent = messages(deliver(&mut ahead, 2, prepare(9, 2)));
     assert_eq!(sent, std::slice::from_ref(&decided));
     let mut behind = voter(3, 3);
@@ -252,7 +266,7 @@ fn a_voter_that_lost_its_votes_waits_for_a_record_that_names_its_incarnation() {
     let later = |epoch| Prepare { epoch: Epoch(epoch), ballot: ballot(5, 2) };
     assert_eq!(deliver(&mut voter, 2, later(2)), []);
     let mut follow = |record: &ClusterRecord| {
-        deliver(&mut voter, 2, Box::new(Decided { record: record.clone() }));
+        deliver(&mut voter, 2, Box::new(Decided { record: record.clone().into() }));
         let mut effects = Effects::new();
         voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         deliver(&mut voter, 2, later(record.epoch.0 + 1));
@@ -287,7 +301,7 @@ fn a_member_with_a_new_address_proposes_it_once_its_start_is_confirmed() {
     next.epoch = Epoch(2);
     next.members[0].address = there;
     let accept: PeerMessage =
-        Box::new(Accept { ballot: prepare.ballot, record: next.clone() }).into();
+        Box::new(Accept { ballot: prepare.ballot, record: next.clone().into() }).into();
     assert!(messages(deliver(&mut moved, 3, Box::new(promise))).contains(&accept));
     // The record has the new address, so there is nothing left to propose.
     assert_eq!(follow(&mut moved, &next).0, []);
@@ -307,7 +321,7 @@ fn a_node_proposes_the_changes_that_it_wants_until_a_record_has_them() {
     let promise = Promise { epoch: Epoch(2), ballot: prepare.ballot, accepted: None };
     deliver(&mut voter, 2, Box::new(promise.clone()));
     let accept: PeerMessage =
-        Box::new(Accept { ballot: prepare.ballot, record: next.clone() }).into();
+        Box::new(Accept { ballot: prepare.ballot, record: next.clone().into() }).into();
     assert!(messages(deliver(&mut voter, 3, Box::new(promise))).contains(&accept));
     assert_eq!(follow(&mut voter, &next).0, []);
 }
@@ -315,13 +329,13 @@ fn a_node_proposes_the_changes_that_it_wants_until_a_record_has_them() {
 #[test]
 fn a_second_record_of_a_decided_version_is_rejected() {
     let mut voter = new_voter_with(&record(1));
-    let effects = deliver(&mut voter, 2, Box::new(Decided { record: record(2) }));
+    let effects = deliver(&mut voter, 2, Box::new(Decided { record: record(2).into() }));
     assert!(matches!(effects[..], [Effect::Note(_)]));
     assert_eq!(voter.current(), Some(&record(1)));
     let mut foreign = record(3);
     foreign.cluster = ClusterId(8);
     foreign.epoch = Epoch(2);
-    assert_eq!(deliver(&mut voter, 2, Box::new(Decided { record: foreign })), []);
+    assert_eq!(deliver(&mut voter, 2, Box::new(Decided { record: foreign.into() })), []);
 }
 
 /// Requests a change of the tables, with a deadline of 500 ms.
@@ -382,10 +396,18 @@ fn a_change_waits_for_the_record_of_its_table_and_leaves_a_later_table_alone() {
     ] {
         let mut voter = voter_with(&record(1));
         // This record is decided, but still being saved.
-        deliver(&mut voter, 2, Box::new(Decided { record: with_tables(2, &[table(1, "t")]) }));
+        deliver(
+            &mut voter,
+            2,
+            Box::new(Decided { record: with_tables(2, &[table(1, "t")]).into() }),
+        );
         let mut effects = change_tables(&mut voter, change);
         assert_eq!((voter.take_events().len(), effects.len()), (0, 0), "the change waits");
-        deliver(&mut voter, 2, Box::new(Decided { record: with_tables(3, &[table(2, "t")]) }));
+        deliver(
+            &mut voter,
+            2,
+            Box::new(Decided { record: with_tables(3, &[table(2, "t")]).into() }),
+        );
         voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         voter.on_record_saved(Ok(()), Instant(0), &mut effects);
         let replaced = RecordEvent::Change(7, ChangeResult::Replaced { may_be_done: false });
@@ -408,7 +430,7 @@ fn a_change_is_not_called_done_by_a_record_that_a_decided_one_undoes() {
         (altered, TableChange::Alter { name: "t".to_owned(), alteration }),
     ] {
         let mut voter = voter_with(&with_table);
-        deliver(&mut voter, 2, Box::new(Decided { record: decided }));
+        deliver(&mut voter, 2, Box::new(Decided { record: decided.into() }));
         let mut effects = change_tables(&mut voter, change);
         assert_eq!(voter.take_events(), [], "the decided record is still being saved");
         voter.on_record_saved(Ok(()), Instant(0), &mut effects);
@@ -430,6 +452,7 @@ fn a_record_has_the_same_hash_on_older_nodes_that_drop_the_alteration_flag() {
     assert_ne!(hash, with_table(true, Level::All));
 }
 
+mod deltas;
 mod members;
 mod sharing;
 

@@ -8,7 +8,7 @@ use super::super::*;
 use super::world::*;
 
 fn ask_record() -> ClientRequest {
-    AskRecord {}.into()
+    AskRecord::default().into()
 }
 
 async fn one_node(authority: &Authority) -> Node {
@@ -36,8 +36,7 @@ async fn a_client_asks_and_is_answered() {
         node.next().await,
         Inbound::Client { connection, request: 2, message: ask_record() }
     );
-    let answer: ClientResponse =
-        Box::new(RecordAnswer { record: None, time: HybridTime::default() }).into();
+    let answer: ClientResponse = Box::new(RecordAnswer::new(None, HybridTime::default())).into();
     node.transport.send_client(connection, 2, &answer);
     node.transport.flush();
     let mut expected = BytesMut::new();

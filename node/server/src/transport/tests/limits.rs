@@ -14,7 +14,7 @@ use super::super::*;
 use super::world::*;
 
 fn answer() -> ClientResponse {
-    Box::new(RecordAnswer { record: None, time: HybridTime::default() }).into()
+    Box::new(RecordAnswer::new(None, HybridTime::default())).into()
 }
 
 /// Answers all requests of clients until the transport ends.
@@ -136,7 +136,7 @@ async fn a_client_is_served_beside_silent_slow_and_greedy_clients() {
             let said = [0, 5, hello.len()][usize::from(number % 3)];
             let mut wrote = send.write_all(&hello[..said]).await;
             while number % 3 == 2 && wrote.is_ok() {
-                wrote = send.write_all(&request(2, AskRecord {}.into())).await;
+                wrote = send.write_all(&request(2, AskRecord::default().into())).await;
             }
             connection.closed().await;
         });
@@ -145,7 +145,7 @@ async fn a_client_is_served_beside_silent_slow_and_greedy_clients() {
     let mut got = vec![0; expected];
     good.receive.read_exact(&mut got).await.unwrap();
     for id in 0..ASKED {
-        good.send.write_all(&request(id, AskRecord {}.into())).await.unwrap();
+        good.send.write_all(&request(id, AskRecord::default().into())).await.unwrap();
         good.receive.read_exact(&mut got).await.unwrap();
         assert_eq!(got, request_bytes(id), "each is answered, in its turn");
     }
@@ -161,7 +161,7 @@ async fn endless_control_requests_of_one_client_are_slowed_down_and_delay_no_oth
     let mut greedy = Client::connect(address, &client).await;
     let mut asked = BytesMut::new();
     for id in 0..2_000 {
-        asked.extend_from_slice(&request(id, AskRecord {}.into()));
+        asked.extend_from_slice(&request(id, AskRecord::default().into()));
     }
     greedy.send.write_all(&asked).await.unwrap();
     // The burst of 400, and then 50 a second.
@@ -189,7 +189,8 @@ async fn key_operations_overtake_a_waiting_control_request() {
     let mut greedy = Vec::new();
     for _ in 0..40 {
         let mut one = Client::connect(address, &client).await;
-        let asked: Vec<u8> = (0..100).flat_map(|id| request(id, AskRecord {}.into())).collect();
+        let asked: Vec<u8> =
+            (0..100).flat_map(|id| request(id, AskRecord::default().into())).collect();
         one.send.write_all(&asked).await.unwrap();
         greedy.push(one);
     }
@@ -203,7 +204,7 @@ async fn key_operations_overtake_a_waiting_control_request() {
     let mut other = Client::connect(address, &client).await;
     let get: ClientRequest = Get { head: head(), key: key(), at_least: Seen::default() }.into();
     let mut asked = BytesMut::new();
-    asked.extend_from_slice(&request(1, AskRecord {}.into()));
+    asked.extend_from_slice(&request(1, AskRecord::default().into()));
     for id in 2..=20 {
         asked.extend_from_slice(&request(id, get.clone()));
     }

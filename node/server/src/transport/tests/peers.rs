@@ -59,10 +59,17 @@ fn from(node: &Node, request: u64, message: PeerMessage) -> Inbound {
 async fn two_nodes_ask_and_answer() {
     let (mut one, mut two) = pair(&Authority::new()).await;
     one.transport.send_peer(two.id, 7, &ping());
-    one.transport.send_peer(two.id, 8, &AskRecord { have: Epoch(1) }.into());
+    one.transport.send_peer(
+        two.id,
+        8,
+        &AskRecord { have: Epoch(1), known: Default::default() }.into(),
+    );
     one.transport.flush();
     assert_eq!(two.next().await, from(&one, 7, ping()));
-    assert_eq!(two.next().await, from(&one, 8, AskRecord { have: Epoch(1) }.into()));
+    assert_eq!(
+        two.next().await,
+        from(&one, 8, AskRecord { have: Epoch(1), known: Default::default() }.into())
+    );
     one.transport.send_peer(two.id, 9, &merge(Bytes::from_static(b"set")));
     one.transport.flush();
     assert_eq!(two.next().await, from(&one, 9, merge(Bytes::from_static(b"set"))));

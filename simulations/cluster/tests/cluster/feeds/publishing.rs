@@ -313,7 +313,7 @@ fn a_table_that_exists_satisfies_a_creation_only_with_the_same_lanes() {
         let change =
             quoit_protocol::TableChange::CreateTracked { name, options, datacenters, tracking };
         let request =
-            it.world.send(node(1), quoit_protocol::ChangeTables { change, deadline_ms: 5_000 });
+            it.world.send(node(1), quoit_protocol::ChangeTables::new(change).within_ms(5_000));
         assert_eq!(matches!(it.world.wait(request), ClientResponse::Record(_)), is_same);
     }
 }

@@ -445,7 +445,7 @@ fn the_id_of_a_local_index_is_not_taken_for_a_table_that_was_dropped() {
         let tracking = vec![TrackingChange::CreateIndex(local.clone())];
         let change =
             TableChange::CreateTracked { name, options, datacenters: Vec::new(), tracking };
-        world.send(node(1), ChangeTables { change, deadline_ms: 10_000 })
+        world.send(node(1), ChangeTables::new(change).within_ms(10_000))
     });
     for response in requests.map(|request| world.wait(request)) {
         assert!(matches!(response, ClientResponse::Record(_)), "{response:?}");

@@ -251,7 +251,7 @@ fn a_feed_that_is_turned_off_gives_its_last_events_and_then_its_end() {
     let parked = it.send_read(node(3), waiting(it.lane_read(LanePosition::Number(3))));
     let (tracking, since) = (vec![TrackingChange::DisableFeed], it.world.record(node(1)).epoch);
     let change = TableChange::Track { name: "t".to_owned(), tracking, since };
-    it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+    it.world.send(node(1), ChangeTables::new(change).within_ms(10_000));
     assert_eq!(it.lane_page(parked).map(|page| page.outcome), Ok(LaneOutcome::Ended));
     for (from, outcome) in [(1, LaneOutcome::Open), (2, LaneOutcome::Ended)] {
         let read = ReadLane { limit: 1, ..it.lane_read(LanePosition::Number(from)) };
@@ -283,7 +283,7 @@ fn each_event_has_the_retention_of_its_time_and_no_gap_follows_the_oldest() {
         let tracking = vec![TrackingChange::EnableFeed(options)];
         let since = it.world.record(node(1)).epoch;
         let change = TableChange::Track { name: "t".to_owned(), tracking, since };
-        it.world.send(node(1), ChangeTables { change, deadline_ms: 10_000 });
+        it.world.send(node(1), ChangeTables::new(change).within_ms(10_000));
         it.world.run_ms(500);
         it.write_apart(keys);
         it.world.run_ms(500);

@@ -10,8 +10,8 @@ fn of_two_calls_that_create_a_table_one_succeeds_however_often_both_are_repeated
     for seed in 0..10 {
         let mut world = World::new(seed, 3);
         world.form();
-        let sent = [1, 2]
-            .map(|n| world.send(node(n), ChangeTables { change: creation(n), deadline_ms: 9_000 }));
+        let sent =
+            [1, 2].map(|n| world.send(node(n), ChangeTables::new(creation(n)).within_ms(9_000)));
         let are_done = sent.map(|request| matches!(world.wait(request), ClientResponse::Record(_)));
         let (winner, loser) = match are_done {
             [true, false] => (1, 2),

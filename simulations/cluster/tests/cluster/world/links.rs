@@ -6,6 +6,11 @@ use quoit_simulated_cluster::{Fault, index_of};
 use super::World;
 
 impl World {
+    /// The length of all frames that nodes and clients have received.
+    pub fn received_bytes(&self) -> usize {
+        self.cluster.received_bytes
+    }
+
     /// Sets the maximum delay of a message.
     pub fn set_delay_us(&mut self, delay_us: u64) {
         self.cluster.network_mut().delay_us_mean = delay_us / 2;

@@ -48,7 +48,7 @@ impl World {
     }
 
     pub fn try_change_tables(&mut self, at: NodeId, change: TableChange) -> ClientResponse {
-        self.ask(at, ChangeTables { change, deadline_ms: CHANGE_DEADLINE_MS })
+        self.ask(at, ChangeTables::new(change).within_ms(CHANGE_DEADLINE_MS))
     }
 
     /// Makes a change that must succeed. Does not wait for the moves that the change begins.

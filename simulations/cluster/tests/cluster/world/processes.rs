@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quoit_core::handshake::Genesis;
-use quoit_core::record::RECORD_FILE;
+use quoit_core::record::{RECORD_FILE, StateError, load_record};
 use quoit_ring::{ClusterRecord, NodeId};
 use quoit_simulated_cluster::{DiskCopy, Fault, Machine, index_of};
 use quoit_storage::disk::Disk;
@@ -22,21 +22,19 @@ impl World {
     /// record has it as a member.
     pub fn add(&mut self, id: NodeId, contact: NodeId) {
         assert!(!self.boot_counts.contains_key(&id), "{id} is new");
-        let record = record_file(self.machine(contact)).load().expect("loads");
-        self.start_from(id, &record.expect("the contact has a record").bytes);
+        let load = |name| Ok(document(self.machine(contact), name).peek());
+        let record = load_record::<StateError>(load).expect("loads");
+        self.start_with(id, &record.expect("the contact has a record"));
     }
 
     /// Starts a node with an empty disk that has got this record, by `quoit init` or by its name.
     pub fn start_with(&mut self, id: NodeId, record: &ClusterRecord) {
-        self.start_from(id, &rmp_serde::to_vec(record).expect("plain data"));
-    }
-
-    fn start_from(&mut self, id: NodeId, record: &[u8]) {
+        let record = rmp_serde::to_vec(record).expect("plain data");
         self.boot_counts.entry(id).or_insert(0);
         while self.cluster.machines.len() <= index_of(id) {
             self.cluster.add_machine(machine_layout(self.genesis.vnodes));
         }
-        record_file(self.machine(id)).save(record).expect("the disk is well");
+        document(self.machine(id), RECORD_FILE).save(&record).expect("the disk is well");
         self.start(id);
     }
 
@@ -110,7 +108,7 @@ impl World {
     }
 }
 
-fn record_file(machine: &Machine) -> SmallFile {
+fn document(machine: &Machine, name: &str) -> SmallFile {
     let disk: Arc<dyn Disk> = Arc::new(machine.stores[0].disk.clone());
-    SmallFile::new(disk, RECORD_FILE)
+    SmallFile::new(disk, name)
 }

@@ -52,7 +52,7 @@ fn a_change_of_members_is_done_when_the_record_that_was_proposed_for_it_is_in_fo
     let (asked, events) = change(&mut voter, join(4));
     assert_eq!((asked.len(), events.len()), (2, 0));
     let next = after(&record(1), &join(4));
-    assert_eq!(proposed(&mut voter, &asked).record, next);
+    assert_eq!(proposed_record(&mut voter, &asked), next);
     let (_, events) = follow(&mut voter, &next);
     assert_eq!(events, [RecordEvent::NewRecord, ended(ChangeResult::Done)]);
 }
@@ -65,7 +65,7 @@ fn a_change_of_members_is_proposed_again_if_another_record_was_decided() {
     let other = as_version(&record(1), 2);
     let (asked, events) = follow(&mut voter, &other);
     assert_eq!(events, [RecordEvent::NewRecord]);
-    assert_eq!(proposed(&mut voter, &asked).record, after(&other, &join(4)));
+    assert_eq!(proposed_record(&mut voter, &asked), after(&other, &join(4)));
     let (_, events) = follow(&mut voter, &after(&other, &join(4)));
     assert_eq!(events, [RecordEvent::NewRecord, ended(ChangeResult::Done)]);
 }
@@ -154,7 +154,7 @@ fn a_member_that_departs_gets_the_record_without_it() {
     let accept = proposed(&mut voter, &asked);
     let mut told = Vec::new();
     for from in [2, 3] {
-        let (epoch, ballot) = (accept.record.epoch, accept.ballot);
+        let (epoch, ballot) = (accept.record.epoch(), accept.ballot);
         let effects = deliver(&mut voter, from, Accepted { epoch, ballot, accepted: true });
         told.extend(effects.into_iter().filter_map(|effect| match effect {
             Effect::ToPeer { to, message: PeerMessage::Decided(_), .. } => Some(to.0),
@@ -169,7 +169,7 @@ fn a_voter_finishes_the_version_that_it_has_accepted_if_the_proposer_is_gone() {
     let present = after(&record(1), &join(4));
     let next = after(&present, &Change::Cancel);
     let mut voter = voter_with(&present);
-    deliver(&mut voter, 4, Box::new(Accept { ballot: ballot(5, 4), record: next.clone() }));
+    deliver(&mut voter, 4, Box::new(Accept { ballot: ballot(5, 4), record: next.clone().into() }));
     save(&mut voter, Ok(()));
     let state = RecordState { record: Some(present), vote: voter.vote.clone() };
     let mut restarted = Voter::new(NodeId(1), genesis(), state, Random::new(2), Instant(0));
@@ -179,7 +179,7 @@ fn a_voter_finishes_the_version_that_it_has_accepted_if_the_proposer_is_gone() {
         let mut effects = Effects::new();
         voter.on_deadline(due, &mut effects);
         let accept = proposed(&mut voter, &messages(effects));
-        assert_eq!((accept.ballot.round, &accept.record), (6, &next));
+        assert_eq!((accept.ballot.round, accept.record), (6, next.clone().into()));
         follow(&mut voter, &next);
         assert_eq!(voter.next_deadline(), None, "nothing is left to finish");
     }
@@ -191,7 +191,7 @@ fn a_new_table_gets_replicas_on_members_that_stay() {
     record.owners.iter_mut().for_each(|row| row.truncate(1));
     let mut voter = voter_with(&record);
     let (asked, _) = create(&mut voter);
-    let next = proposed(&mut voter, &asked).record;
+    let next = proposed_record(&mut voter, &asked);
     assert_eq!(next.check(), Ok(()));
     assert!(next.owners.iter().all(|row| row.len() == 3));
     assert_eq!(next.owners[0][0], record.owners[0][0]);
@@ -223,7 +223,7 @@ fn a_recovered_record_waits_for_a_new_era_if_this_node_has_followed_lost_version
     for recovered in [first, second.expect("others are left")] {
         let mut voter = voter_with(&as_version(&base, base.epoch.0 + 1));
         let mut effects = Effects::new();
-        let decided = Box::new(Decided { record: recovered.clone() }).into();
+        let decided = Box::new(Decided { record: recovered.clone().into() }).into();
         voter.on_message(NodeId(2), 0, decided, Instant(0), &mut effects);
         assert_eq!((effects.len(), voter.take_events()), (0, vec![RecordEvent::NewEra]));
         voter.on_new_era_expected(5);
@@ -269,7 +269,7 @@ fn a_recovered_record_is_followed_at_once_by_a_node_that_has_lost_nothing() {
 fn a_recovered_record_that_a_peer_has_sent_first_is_followed_all_the_same() {
     let mut voter = voter_with(&record(1));
     let recovered = recover(&record(1), &[NodeId(3)], &[]).expect("two members are left");
-    deliver(&mut voter, 2, Box::new(Decided { record: recovered.clone() }));
+    deliver(&mut voter, 2, Box::new(Decided { record: recovered.clone().into() }));
     let mut effects = Effects::new();
     let deadline = Instant(0).plus_ms(500);
     voter.on_recover(7, recovered, deadline, Instant(0), &mut effects);
@@ -287,7 +287,7 @@ fn a_node_that_missed_that_a_peer_joined_gets_the_record_from_it() {
         deliver(voter, 2, Box::new(answer))
     };
     let sent = messages(told(&mut voter, 3, None));
-    assert!(matches!(&sent[..], [PeerMessage::Decided(it)] if it.record.epoch == Epoch(4)));
+    assert!(matches!(&sent[..], [PeerMessage::Decided(it)] if it.record.epoch() == Epoch(4)));
     assert_eq!(told(&mut voter, 4, None), []);
     let newer = ClusterRecord { layout: Some(Layout::default()), ..as_version(&record(1), 5) };
     assert!(is_record_saved(&told(&mut voter, 5, Some(newer))));

@@ -32,7 +32,7 @@ fn a_change_that_may_be_decided_behind_another_one_is_not_refused() {
     let mut voter = voter_with(&with_tables(TABLES_MAX));
     let asked = request(&mut voter, 1, TableChange::Drop { name: "t1".to_owned() }, 100);
     request(&mut voter, 2, create("new"), 900);
-    let next = proposed(&mut voter, &asked).record;
+    let next = proposed_record(&mut voter, &asked);
     assert!(next.table("t1").is_none() && next.table("new").is_some());
     // The drop times out, so the creation is first in the queue. The record in force still has the maximum number of tables.
     voter.on_deadline(Instant(0).plus_ms(100), &mut Effects::new());
@@ -46,7 +46,7 @@ fn a_change_is_not_refused_for_another_one_that_is_undecided() {
     let mut voter = voter_with(&with_tables(TABLES_MAX - 1));
     let asked = request(&mut voter, 1, create("first"), 900);
     request(&mut voter, 2, create("second"), 900);
-    let next = proposed(&mut voter, &asked).record;
+    let next = proposed_record(&mut voter, &asked);
     assert_eq!((next.table("second"), voter.take_events()), (None, vec![]));
     let (_, events) = follow(&mut voter, &next);
     let is_refused = matches!(events[2], RecordEvent::Change(2, ChangeResult::Invalid(_)));
@@ -66,7 +66,7 @@ fn a_change_of_the_members_has_a_version_of_its_own_between_those_of_tables() {
         (1, true, RecordEvent::MembersChange(2, ChangeResult::Done)),
         (2, true, RecordEvent::Change(3, ChangeResult::Done)),
     ] {
-        let next = proposed(&mut voter, &asked).record;
+        let next = proposed_record(&mut voter, &asked);
         assert_eq!((next.tables.len(), next.staged_join(NodeId(4)).is_some()), (tables, is_staged));
         let events;
         (asked, events) = follow(&mut voter, &next);
