@@ -124,7 +124,7 @@ pub struct TableFigures {
     pub live: u64,
     /// Number of keys that have only tombstones.
     pub tombstones: u64,
-    /// Size of keys and values.
+    /// Size of keys, values and rows of local indexes. Release 0.4.0 has not counted the rows, so the figure may be too low by those that it stored.
     pub bytes: u64,
 }
 
@@ -176,7 +176,8 @@ pub fn delta(key: &StoredKey, before: &SiblingSet, after: &SiblingSet) -> Delta 
     let held = |set: &SiblingSet| !set.is_empty();
     let bytes = |set: &SiblingSet| {
         if held(set) {
-            i64::try_from(key.bytes().len() + set.value_bytes()).unwrap_or(i64::MAX)
+            i64::try_from(key.bytes().len() + set.value_bytes() + row_bytes(key, set))
+                .unwrap_or(i64::MAX)
         } else {
             0
         }
@@ -207,6 +208,12 @@ pub fn delta(key: &StoredKey, before: &SiblingSet, after: &SiblingSet) -> Delta 
     }
     delta.merge_buckets();
     delta
+}
+
+/// The size of a key's rows in local indexes. The bytes of a row are stored in the set and as the key of an entry, whose value is the item's key.
+fn row_bytes(key: &StoredKey, set: &SiblingSet) -> usize {
+    let extensions = set.versions().iter().filter_map(|version| version.extension.as_deref());
+    extensions.flat_map(|it| &it.rows).map(|row| 2 * row.sort.len() + key.bytes().len()).sum()
 }
 
 /// The leaf of a token.

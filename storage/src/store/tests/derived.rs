@@ -113,6 +113,18 @@ fn scrub(rig: &mut Rig) -> usize {
 }
 
 #[test]
+fn rows_count_for_the_size_of_their_table() {
+    let mut rig = Rig::new(1);
+    let size = |rig: &Rig| rig.reader.figures().tables[0].1.bytes;
+    put(&mut rig, 1, 10, None, &[]);
+    let without_rows = size(&rig);
+    put(&mut rig, 1, 20, None, &[&"a".repeat(1_000), &"b".repeat(1_000)]);
+    assert!(size(&rig) >= without_rows + 4_000, "{} bytes", size(&rig));
+    put(&mut rig, 1, 30, None, &[]);
+    assert_eq!(size(&rig), without_rows);
+}
+
+#[test]
 fn entries_come_and_go_with_their_states_and_count_nowhere_else() {
     let mut rig = Rig::new(1);
     put(&mut rig, 1, 10, Some(30), &["b"]);
