@@ -15,8 +15,6 @@
 //!
 //! Learners and former owners copy data with [transfers](crate::repair::anti_entropy::transfer). [`version`] chooses which
 //! joint configurations begin and end together. [`waits`] tells operators why a plan cannot go on.
-//!
-//! Without a [layout](quoit_ring::layout::Layout) in the record, nothing here has any effect.
 
 mod closing;
 mod coordination;
@@ -77,7 +75,7 @@ pub(crate) struct Membership {
     distrusting: Option<(Vec<VnodeIndex>, Option<Placement>)>,
     /// The last call of [`Membership::advance`].
     looked_at: Instant,
-    /// When [`Membership::advance`] is to be called; `None` while the record has no layout.
+    /// When [`Membership::advance`] is to be called; `None` before the first record.
     wake: Option<Instant>,
 }
 

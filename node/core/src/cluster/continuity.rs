@@ -109,7 +109,7 @@ pub(crate) struct Continuity {
     earlier: Option<Life>,
     /// The incarnation of this node in the cluster record, as a life without starts and log records.
     named: Life,
-    /// The members that own virtual nodes. `None` while the record has no layout: then all members are awaited.
+    /// The members that own virtual nodes. `None` before the first record: then all members are awaited.
     owners: Option<BTreeSet<NodeId>>,
     /// Those of the owners that are in this node's datacenter. Empty unless datacenters count separately.
     near: BTreeSet<NodeId>,

@@ -33,8 +33,8 @@ pub(super) struct TableKind {
 pub(super) struct Round {
     /// The version of the record that the round follows.
     pub(super) epoch: Epoch,
-    /// The configuration number of each virtual node. A new number means new owners. Then the round ends, or with a
-    /// layout continues without the virtual node.
+    /// The configuration number of each virtual node. A new number means new owners. Then the round continues without
+    /// the virtual node.
     configurations: Vec<ConfigurationNumber>,
     /// The incarnations of the replicas. A new one means that the replica has lost its data, and with it its promise.
     /// Then the round ends.
