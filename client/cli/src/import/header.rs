@@ -13,7 +13,7 @@ use super::reader::is_blank;
 use super::records::RecordCutter;
 use super::source::{self, Input};
 use super::syntax::Syntax;
-use super::warnings::Warning;
+use super::warnings::{Doubt, Warning};
 use crate::failure::CommandError;
 
 /// A column of `--columns`.
@@ -126,16 +126,16 @@ pub(super) fn check(
     let is_name = |(field, column): (Cow<'_, [u8]>, &NamedColumn)| {
         field.trim_ascii().eq_ignore_ascii_case(column.name.as_bytes())
     };
-    let line = match &arguments.columns[..] {
-        [] => suspect(lines, syntax, key),
-        _ if arguments.header => None,
-        columns => syntax.fields(first).zip(columns).any(is_name).then_some(*first_line),
-    };
-    let Some(line) = line else { return Ok(()) };
+    // The records of a binary file get a better message.
+    if lines.iter().any(|(_, it)| it.contains(&0)) && !arguments.allow.contains(&Doubt::OddText) {
+        return Ok(());
+    }
+    let named = syntax.fields(first).zip(&arguments.columns).any(is_name).then_some(*first_line);
+    let Some(line) = named.or_else(|| suspect(lines, syntax, key)) else { return Ok(()) };
     let number = line + u64::from(arguments.skip_lines);
     let remedy = match (line > *first_line, arguments.header) {
         (false, true) => return Ok(()),
-        (false, false) if !arguments.columns.is_empty() => format!("--skip-lines {number}"),
+        (_, false) if !arguments.columns.is_empty() => format!("--no-header --skip-lines {number}"),
         (false, false) => "--header".to_owned(),
         (true, _) => format!("--header --skip-lines {}", number - 1),
     };
@@ -151,8 +151,8 @@ pub(super) fn check(
 
 /// Returns the line that may have the names of the columns, among the first `lines` of a file.
 ///
-/// Such a line has only words or ascending years, unless its `key` and the next line have digits at the same places, as in `k1,v1` and
-/// `k2,v2`. Or one of its words stands above a column of numbers. Titles may precede it.
+/// Such a line has no field that [is data](is_data), or only ascending years beside its words, unless its `key` and the next line have
+/// digits at the same places, as in `k1,v1` and `k2,v2`. Or one of its words stands above a column of numbers. Titles may precede it.
 fn suspect(lines: &[(u64, Vec<u8>)], syntax: Syntax, key: usize) -> Option<u64> {
     let rows = Vec::from_iter(lines.iter().map(|(_, it)| Vec::from_iter(syntax.fields(it))));
     let filled = |row: &Vec<_>| row.iter().filter(|it: &&Cow<'_, [u8]>| !it.is_empty()).count();
@@ -163,25 +163,66 @@ fn suspect(lines: &[(u64, Vec<u8>)], syntax: Syntax, key: usize) -> Option<u64> 
         && later
             .first()
             .is_none_or(|next| first.iter().zip(next).all(|(a, b)| has_digit(a) == has_digit(b)));
-    let others = Vec::from_iter(first.iter().filter(|it| !it.is_empty() && !is_word(it)));
+    let others = Vec::from_iter(first.iter().filter(|it| shape(it) != Shape::Word));
     let has_years = others.len() > 1
         && others.iter().all(|it| is_year(it))
         && others.is_sorted_by(|a, b| a < b);
-    let has_only_words = (others.is_empty() || has_years) && !is_like_next;
-    let heads_numbers = |(column, field): (usize, &[u8])| {
-        let below = |row: &Vec<Cow<'_, [u8]>>| row.get(column).is_some_and(|it| is_number(it));
-        is_word(field) && !has_digit(field) && later.len() > 1 && later.iter().all(below)
+    let below = |column: usize| {
+        Vec::from_iter(later.iter().map(|row| row.get(column).map_or(&[][..], AsRef::as_ref)))
     };
-    let is_suspect =
-        has_only_words || first.iter().map(AsRef::as_ref).enumerate().any(heads_numbers);
+    let mut fields = first.iter().enumerate();
+    let has_data = fields.clone().any(|(column, field)| is_data(field, &below(column)));
+    let heads_numbers = fields.any(|(column, field)| {
+        let is_word = shape(field) == Shape::Word && has_letter(field) && !has_digit(field);
+        is_word && later.len() > 1 && below(column).into_iter().all(is_number)
+    });
+    let is_suspect = ((!has_data || has_years) && !is_like_next) || heads_numbers;
     is_suspect.then_some(lines[at].0)
 }
 
-/// Whether a text can be the name of a column.
-fn is_word(field: &[u8]) -> bool {
+/// Whether a field is no name of a column. Names such as `2fa` and `2024-01` differ from data only by the fields `below` them.
+fn is_data(field: &[u8], below: &[&[u8]]) -> bool {
+    match shape(field) {
+        Shape::Word => false,
+        _ if below.is_empty() => true,
+        Shape::Value => !is_year(field) || below.iter().any(|it| it.len() == field.len()),
+        own @ (Shape::Code | Shape::Figures(_)) => below.iter().any(|it| shape(it) == own),
+    }
+}
+
+/// What a field looks like.
+#[derive(PartialEq, Eq)]
+enum Shape {
+    /// A text without digits, or one such as `address1`.
+    Word,
+    /// A number, an address of mail or of the web, a path, or JSON.
+    Value,
+    /// Digits and letters, such as `5kg`.
+    Code,
+    /// Digits with these signs, such as a date or a percentage.
+    Figures(String),
+}
+
+fn shape(field: &[u8]) -> Shape {
     let text = String::from_utf8_lossy(field);
-    text.trim().starts_with(|sign: char| sign.is_alphabetic() || "_#".contains(sign))
-        && !text.contains(['@', ':', '\\', '\0'])
+    let text = text.trim();
+    let has_digit = text.contains(|it: char| it.is_ascii_digit());
+    let is_address = text.rfind('@').is_some_and(|at| at > 0) || text.contains("://");
+    let is_decimal = has_digit && text.replace(',', ".").parse::<f64>().is_ok();
+    let begins_as_word = text.starts_with(|it: char| it.is_alphabetic() || "_#".contains(it));
+    if is_address || is_decimal || text.contains(['\\', '\0', '{']) {
+        Shape::Value
+    } else if !has_digit || (begins_as_word && !text.contains(':')) {
+        Shape::Word
+    } else if has_letter(field) {
+        Shape::Code
+    } else {
+        Shape::Figures(text.replace(|it: char| it.is_ascii_digit() || "., ".contains(it), ""))
+    }
+}
+
+fn has_letter(field: &[u8]) -> bool {
+    String::from_utf8_lossy(field).contains(char::is_alphabetic)
 }
 
 fn is_year(field: &[u8]) -> bool {

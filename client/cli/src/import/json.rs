@@ -40,7 +40,13 @@ pub(crate) fn json_keys(
             Ok(text) => syntax_error(text, &error),
         })
     })?;
+    let repeated = repeated_names(record);
     let find = |name: &str| {
+        // The record is stored whole, so only the names on the path to a key can lose a value.
+        let is_on_path = |it: &&String| format!(".{name}.").contains(&format!(".{it}."));
+        if let Some(twice) = repeated.iter().find(is_on_path) {
+            return Err(Malformed::RepeatedName(twice.clone()));
+        }
         let raw = field(&object, name).ok_or_else(|| Malformed::MissingField(name.to_owned()))?;
         match raw.as_bytes().first() {
             Some(b'"') => serde_json::from_str::<String>(raw)
@@ -51,6 +57,34 @@ pub(crate) fn json_keys(
         }
     };
     Ok((find(key)?, sort.map(find).transpose()?.unwrap_or_default()))
+}
+
+/// Returns the names that one object in a JSON text has twice, at any depth. Parsers keep only the last value of such a name.
+pub(super) fn repeated_names(json: &[u8]) -> Vec<String> {
+    let (mut open, mut names, mut string) = (Vec::new(), Vec::new(), &json[..0]);
+    let mut bytes = json.iter().enumerate();
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'{' => open.push(at),
+            b'}' => open.truncate(open.len().saturating_sub(1)),
+            b'"' => {
+                let mut is_escaped = false;
+                let end = bytes.find(|(_, byte)| {
+                    let is_end = !is_escaped && **byte == b'"';
+                    is_escaped = !is_escaped && **byte == b'\\';
+                    is_end
+                });
+                string = &json[at..=end.map_or(at, |(end, _)| end)];
+            }
+            b':' => {
+                let name = serde_json::from_slice::<String>(std::mem::take(&mut string));
+                names.extend(open.last().copied().zip(name.ok()));
+            }
+            _ => {}
+        }
+    }
+    names.sort_unstable();
+    names.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0].1.clone()).collect()
 }
 
 /// Describes a syntax error, and shows the text at its place. Leaves out the line number of the error: it is always 1,

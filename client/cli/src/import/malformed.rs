@@ -31,6 +31,9 @@ pub(crate) enum Malformed {
     /// The line is not JSON.
     #[error("it is not a JSON object: {0}")]
     Json(String),
+    /// An object has two fields with this name.
+    #[error("an object in it has the name {0:?} twice: remove or rename one of the two")]
+    RepeatedName(String),
     /// The object lacks a field.
     #[error("it has no field {0:?}")]
     MissingField(String),

@@ -241,6 +241,9 @@ impl Reader {
             let are_texts = self.items.as_ref().map_or([true; 2], CsvItems::are_keys_texts);
             self.scrutiny.check_keys(line, [&partition, &sort], are_texts, warnings)?;
         }
+        for (warning, number) in self.items.iter().flat_map(|it| it.doubtful_numbers(&record)) {
+            warnings.judge(warning, &self.scrutiny.allowed, line, &number)?;
+        }
         match &self.items {
             Some(items) if items.keeps_padding(&record) => {
                 warnings.judge(Warning::Padding, &self.scrutiny.allowed, line, &partition)?;

@@ -1,7 +1,7 @@
 //! Looks for signs that a record would not be stored as its file means it. [`Warnings::judge`] decides what follows.
 
-use std::borrow::Cow;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use super::arguments::ImportArguments;
 use super::malformed::Malformed;
@@ -11,6 +11,8 @@ use super::warnings::{Doubt, Warning, Warnings};
 
 /// Number of keys that must have had digits until a word among them counts as a total or a note.
 const NUMBERS_MIN: u64 = 2;
+/// The exponents of times, phone numbers, article numbers and other ids that spreadsheets round.
+const ID_EXPONENTS: RangeInclusive<usize> = 9..=21;
 
 /// The checks of one file. The default refuses every doubtful record, and takes backslashes as ordinary characters.
 #[derive(Debug, Default)]
@@ -88,11 +90,20 @@ impl Scrutiny {
         if columns != usual {
             judge(Warning::Columns)?;
         }
-        let is_name = |(field, name): (Cow<'_, [u8]>, &Vec<u8>)| field.eq_ignore_ascii_case(name);
-        if !self.names.is_empty() && syntax.fields(record).zip(&self.names).all(is_name) {
-            judge(Warning::Names)?;
+        if self.has_names(record, syntax) {
+            warnings.judge(Warning::Names, &self.allowed, line, record)?;
         }
         Ok(())
+    }
+
+    /// Whether a record begins with the name of a column and has most of the names, in any order, as the header of a joined file has.
+    fn has_names(&self, record: &[u8], syntax: Syntax) -> bool {
+        let is =
+            |field: &[u8], name: &[u8]| field.trim_ascii().eq_ignore_ascii_case(name.trim_ascii());
+        let first = syntax.fields(record).next().unwrap_or_default();
+        let names = self.names.iter().filter(|name| !name.is_empty());
+        let found = names.clone().filter(|name| syntax.fields(record).any(|it| is(&it, name)));
+        self.names.iter().any(|name| is(&first, name)) && found.count() * 2 > names.count()
     }
 
     /// Checks the partition key and the sort key of a row of CSV. Those that are no texts are read as numbers or as base64.
@@ -135,6 +146,27 @@ impl Scrutiny {
         self.with_digits += u64::from(has_digit);
         Ok(())
     }
+}
+
+/// Why a number that is no key may mean another one. `may_group` says whether a point may separate thousands in its column.
+pub(super) fn number_warning(field: &[u8], may_group: bool) -> Option<Warning> {
+    let text = std::str::from_utf8(field).ok()?.trim().trim_start_matches(['-', '+']);
+    if may_group && has_thousands(text) {
+        return Some(Warning::Thousands);
+    }
+    let (mantissa, exponent) = text.split_once('+')?;
+    let exponent = exponent.parse::<usize>().ok().filter(|it| ID_EXPONENTS.contains(it))?;
+    let decimals = mantissa.strip_suffix(['E', 'e'])?.split_once('.').map_or(0, |it| it.1.len());
+    // Spreadsheets write a capital E. With a small one, only the six digits of `printf %g` are a sign of rounding.
+    let is_rounded = decimals < exponent && (mantissa.ends_with('E') || decimals == 5);
+    is_rounded.then_some(Warning::Spreadsheet)
+}
+
+/// Whether a number has a point that cannot separate thousands, such as 0.125 or 1.5.
+pub(super) fn has_decimal_point(field: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(field);
+    let text = text.trim().trim_start_matches(['-', '+']);
+    text.contains('.') && text.parse::<f64>().is_ok() && !has_thousands(text)
 }
 
 fn key_warnings(key: &str) -> impl Iterator<Item = Warning> {

@@ -131,10 +131,13 @@ impl Syntax {
         }
     }
 
-    /// Whether a field, read without escapes, has what a program with escapes writes for an ordinary text. A path such as `C:\temp`
-    /// is more likely than a tab after a colon, unless tabs are the delimiters.
+    /// Whether a field, read without escapes, has what a program with escapes writes for an ordinary text. A field such as `C:\temp`,
+    /// with a drive letter and no further colon, is more likely a path than a tab after a colon, unless tabs are the delimiters.
     pub(crate) fn seems_escaped(self, field: &[u8]) -> bool {
-        let is_path = self.delimiter != b'\t' && field.windows(2).any(|pair| pair == b":\\");
+        let text = field.trim_ascii_start();
+        let is_path = self.delimiter != b'\t'
+            && matches!(text.strip_prefix(b"\"").unwrap_or(text), [drive, b':', b'\\', rest @ ..]
+                if drive.is_ascii_alphabetic() && !rest.contains(&b':'));
         let is_sign = |next: &u8| b"\"\\".contains(next) || (!is_path && b"nrt".contains(next));
         let is_escape = |at: usize| field.get(at + 1).is_none_or(is_sign);
         field == NULL || memchr::memchr_iter(b'\\', field).any(is_escape)

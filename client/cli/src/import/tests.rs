@@ -256,6 +256,79 @@ fn a_first_line_that_may_be_a_header_needs_an_answer() {
 }
 
 #[test]
+fn signs_and_digits_in_a_first_line_are_data_only_if_the_rows_below_have_the_like() {
+    for text in [
+        "Name:,City:\nann,Oslo\nbob,Rome\n",
+        "Name:,Mail:\nann,a@example.org\n",
+        "land,% share\nde,5%\nfr,7%\n",
+        "land,2024-01,2024-02\nde,5,6\nfr,7,8\n",
+        "land,2024-01\nde,5%\n",
+        "land,31.01.2024\nde,5\n",
+        "land,0-14,65+\nde,5,6\n",
+        "land,2024\nde,5\n",
+        "land,2023,2024\nde,1950,7\n",
+        "user,2fa\nann,yes\nbob,no\n",
+        "code,(note)\nab,x\ncd,y\n",
+        "id:ID,name\np1,Ann\np2,Bob\n",
+        "@id,[name],$\na,x,y\n",
+    ] {
+        check_refused("a.csv", text.as_bytes(), "--key 1", "line 1 may have the names");
+    }
+    for text in [
+        "0000;<control>;Cc;0;BN;;\n0020;SPACE;Zs;0;WS;;\n",
+        "ann,2024-01-05,2024-02-07\nbob,2024-03-01,2024-04-02\n",
+        "ann,5%\nbob,7.5%\n",
+        "ann,-3\nbob,\n",
+        "ann,2000\nbob,3500\n",
+        "ann,12 Main St\nbob,3 Elm St\n",
+        "ann,https://example.org\nbob,none\n",
+        "user:1,Ann\nuser:2,R2\n",
+        "1001,-\n1002,5\n1003,6\n",
+    ] {
+        assert!(import("a.csv", text.as_bytes(), "--key 1").is_ok(), "{text}");
+    }
+}
+
+#[test]
+fn a_header_is_suspected_although_the_columns_get_other_names() {
+    const OPTIONS: &str = "--columns id,age --key id";
+    for (text, line) in [
+        ("Kunde,Alter\nann,31\nbob,45\n", 1),
+        ("Kunde,Stadt\nann,Oslo\nbob,Rome\n", 1),
+        ("Liste,\nKunde,Alter\nann,31\nbob,45\n", 2),
+    ] {
+        let skip = format!("--no-header --skip-lines {line}");
+        check_refused("a.csv", text.as_bytes(), OPTIONS, &format!("use {skip} if"));
+        check_keys("a.csv", text, &format!("{OPTIONS} {skip}"), &["ann", "bob"]);
+    }
+    check_keys("a.csv", "ann,31\nbob,45\n", OPTIONS, &["ann", "bob"]);
+}
+
+#[test]
+fn the_header_of_a_joined_file_is_found_in_any_order() {
+    for text in ["id,name\na,Ann\nname,id\n", "id,name,city\na,Ann,Ulm\nName, ID,town\n"] {
+        check_refused("a.csv", text.as_bytes(), "--header --key id", "line 3: it has the names");
+    }
+    check_keys("a.csv", "name,value\nname,Ann\n", "--header --key name", &["name"]);
+    check_keys("a.csv", "id,red,blue\na,red,blue\n", "--header --key id", &["a"]);
+}
+
+#[test]
+fn a_key_that_an_object_names_twice_is_refused() {
+    for (text, key) in [
+        (r#"{"id":"a","x":1,"\u0069d" :"b"}"#, "id"),
+        (r#"{"user":{"id":1,"id":2}}"#, "user.id"),
+        (r#"{"user":{"id":1},"user":{"id":2}}"#, "user.id"),
+        (r#"{"id":1,"day":1,"day":2}"#, "id --sort day"),
+    ] {
+        check_refused("a.jsonl", text.as_bytes(), &format!("--key {key}"), "twice");
+    }
+    // The line is stored whole, so its other fields lose nothing.
+    let text = r#"{"id":"id","x":[{"id":1},{"id":2}],"x":"\",\"id\":"}"#;
+    assert_eq!(check_keys("a.jsonl", text, "--key id", &["id"]).values(), [text]);
+}
+
+#[test]
 fn the_advice_about_a_header_leaves_it_out() {
     let text = "Report 2026;;\n;;\nid;name;n\n1001;a;3\n1002;b;4\n";
     for options in ["--key 1", "--key 1 --header"] {
@@ -263,7 +336,12 @@ fn the_advice_about_a_header_leaves_it_out() {
     }
     check_keys("a.csv", text, "--key 1 --header --skip-lines 2", &BOTH);
     let text = "ID,Full name\n1001,x\n1002,y\n";
-    check_refused("a.csv", text.as_bytes(), "--columns id,name --key id", "use --skip-lines 1 if");
+    check_refused(
+        "a.csv",
+        text.as_bytes(),
+        "--columns id,name --key id",
+        "--no-header --skip-lines 1 if",
+    );
     check_keys("a.csv", text, "--columns id,name --key id --skip-lines 1", &BOTH);
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Doubt {
     RepeatedKeys,
     /// Rows with more or fewer columns than the others.
     UnevenColumns,
-    /// Keys that look damaged, such as 1.23E+12, or that have spaces around them; bytes that are no text; titles and totals.
+    /// Keys and numbers that look damaged, such as 1.23E+12; spaces around keys; bytes that are no text; titles and totals.
     OddText,
 }
 
@@ -117,9 +117,12 @@ impl Warning {
                 "has a key whose accents are characters of their own",
                 "`uconv -x nfc FILE` joins them to their letters",
             ),
-            Self::Spreadsheet => {
-                ("changed_by_spreadsheet", odd, "has a key that a spreadsheet has changed", AS_TEXT)
-            }
+            Self::Spreadsheet => (
+                "changed_by_spreadsheet",
+                odd,
+                "has a key or a number that a spreadsheet has changed",
+                AS_TEXT,
+            ),
             Self::Fraction => (
                 "whole_number_with_fraction",
                 odd,
@@ -129,7 +132,7 @@ impl Warning {
             Self::Thousands => (
                 "separated_thousands",
                 odd,
-                "has a key with separators between its thousands",
+                "has a key or a number with separators between its thousands",
                 AS_TEXT,
             ),
             Self::NoNumber => (
@@ -145,7 +148,7 @@ impl Warning {
                 "names_of_columns",
                 odd,
                 "has the names of the columns",
-                "use --header for the first such line, and remove further ones",
+                "use --header for the first such line, and import joined files one by one",
             ),
         };
         Facts { name, doubt, fault, remedy }

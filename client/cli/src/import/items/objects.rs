@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 
 use super::splitter::{Content, Splitter};
 use super::{INCREMENTAL, tools, unfit};
-use crate::import::json::{NOT_UTF_8, syntax_error};
+use crate::import::json::{NOT_UTF_8, repeated_names, syntax_error};
 use crate::import::malformed::Malformed;
 
 type Fields<'a> = BTreeMap<Cow<'a, str>, &'a RawValue>;
@@ -78,6 +78,9 @@ pub(crate) struct Found {
 /// Like [`item`], but the object may also be a batch or a model with the items of `table`.
 pub(crate) fn items(object: &[u8], line: u64, key: &str, dialect: Dialect, table: &str) -> Found {
     let one = |item| Found { items: vec![(line, item)], left_out: None };
+    if let Some(name) = repeated_names(object).pop() {
+        return one(Err(Malformed::RepeatedName(name)));
+    }
     let itself = item(object, line, key, dialect);
     let may_contain = itself.is_err() && dialect == Dialect::Typed;
     let contained = match may_contain.then(|| tools::contained(object, table)).flatten() {
@@ -99,6 +102,9 @@ pub(super) fn ordinary_value(json: &str) -> Result<AttributeValue, Malformed> {
     let json: &RawValue = serde_json::from_str(json).map_err(|error| {
         unfit(format_args!("the JSON is broken: {}", syntax_error(json, &error)))
     })?;
+    if let Some(name) = repeated_names(json.get().as_bytes()).pop() {
+        return Err(Malformed::RepeatedName(name));
+    }
     value(json.get(), 1, &mut { ITEM_BYTES_MAX })
 }
 

@@ -17,7 +17,9 @@ use crate::import::columns::{Column, KeyFinder, without_line_end};
 use crate::import::header::ColumnType;
 use crate::import::json::NOT_UTF_8;
 use crate::import::malformed::Malformed;
+use crate::import::scrutiny::{has_decimal_point, number_warning};
 use crate::import::syntax::Syntax;
+use crate::import::warnings::Warning;
 use crate::restoration::StoredValue;
 
 /// The columns of a file, as attributes.
@@ -36,6 +38,8 @@ struct Attribute {
     /// The name, and the type unless the user has given one.
     implied: SchemaKey,
     given: Option<ColumnType>,
+    /// Whether a point may separate thousands: semicolons are the delimiters, and the first rows have no decimal point here.
+    may_group: bool,
 }
 
 impl CsvItems {
@@ -58,7 +62,8 @@ impl CsvItems {
                 return Err(unfit(format_args!("two columns have the name {name:?}: rename one")));
             }
             let implied = SchemaKey::new(name, type_of(name, schema));
-            attributes.push((!is_key).then_some(Attribute { implied, given: None }));
+            let may_group = syntax.delimiter == b';';
+            attributes.push((!is_key).then_some(Attribute { implied, given: None, may_group }));
         }
         for named in &arguments.columns {
             let name = &named.name;
@@ -99,6 +104,11 @@ impl CsvItems {
         let later_fields = rows.first().and_then(|row| row.get(1..)).unwrap_or_default();
         self.is_padded |=
             later_fields.len() > 1 && later_fields.iter().all(|it| it.starts_with(b" "));
+        for row in rows {
+            for (attribute, field) in self.attributes.iter_mut().zip(row) {
+                attribute.iter_mut().for_each(|it| it.may_group &= !has_decimal_point(field));
+            }
+        }
         self
     }
 
@@ -122,6 +132,18 @@ impl CsvItems {
         self.is_padded
             && !self.trims
             && columns.any(|(it, field)| it.is_some() && field.starts_with(b" "))
+    }
+
+    /// The numbers of a record that are no keys and may mean other numbers.
+    pub(crate) fn doubtful_numbers<'a>(
+        &self,
+        record: &'a [u8],
+    ) -> impl Iterator<Item = (Warning, Cow<'a, [u8]>)> {
+        let columns = self.attributes.iter().zip(self.syntax.fields(without_line_end(record)));
+        columns.filter_map(|(attribute, field)| {
+            let attribute = attribute.as_ref().filter(|it| it.is_number())?;
+            Some((number_warning(&field, attribute.may_group)?, field))
+        })
     }
 
     /// The item of a record. `key` has the texts of its key columns.
@@ -160,6 +182,11 @@ impl CsvItems {
 }
 
 impl Attribute {
+    fn is_number(&self) -> bool {
+        let key_type = self.given.map_or(Some(self.implied.key_type), ColumnType::key_type);
+        key_type == Some(SchemaKeyType::Number)
+    }
+
     fn value(&self, field: &str) -> Result<AttributeValue, Malformed> {
         let name = &self.implied.name;
         let of_key = |key: &SchemaKey| key_value(key, field.as_bytes()).map_err(unfit);

@@ -200,9 +200,46 @@ fn columns_get_names_and_types() {
         ("1.23457E+12\n", "--columns id:N", "a spreadsheet has changed"),
         ("id\na\n", "--header --columns id:S,other:N", "the header has no column \"other\""),
     ] {
-        check(text, &format!("{options} --key id"), &[why]);
+        let header = if options.contains("--header") { "" } else { "--no-header" };
+        check(text, &format!("{options} --key id {header}"), &[why]);
     }
-    check("a\n", "--columns id:N --key id:S", &["the table has the key id:S"]);
+    check("7\n", "--columns id:N --key id:S", &["the table has the key id:S"]);
+}
+
+#[test]
+fn a_number_that_may_mean_another_one_is_stored_only_if_that_is_allowed() {
+    const OPTIONS: &str = "--header --key id:S --columns n:N";
+    for (text, why) in [
+        ("id;n\na;1.234\n", "between its thousands"),
+        ("id;n\na;-12.500\n", "between its thousands"),
+        ("id,n\na,1.23457E+12\n", "a spreadsheet has changed"),
+        ("id,n\na,-4E+15\n", "a spreadsheet has changed"),
+        ("id,n\na,1.23457e+12\n", "a spreadsheet has changed"),
+    ] {
+        check(text, OPTIONS, &[why]);
+        check(text, &format!("{OPTIONS} --allow odd-text"), &[r#""n":{"N":"#, why]);
+        check(text, "--header --key id:S", &[r#""n":{"S":"#]);
+    }
+    check("id,n\na,1.9E+09\n", "--header --key id:S --ttl-attribute n", &["a spreadsheet"]);
+    for number in ["1.234", "7.0", "1e-5", "6.02e23", "6.02E+23", "1.5e+16", "1.234567891E+09"] {
+        check(&format!("id,n\na,{number}\n"), OPTIONS, &[r#""n":{"N":"#]);
+    }
+    check("id;n\na;1.234\nb;0.5\n", OPTIONS, &[r#"{"N":"1.234"}"#, r#"{"N":"0.5"}"#]);
+}
+
+#[test]
+fn an_object_with_a_name_twice_is_no_item() {
+    let put = format!(r#"[{{"PutRequest":{{"Item":{A}}}}}]"#);
+    for (text, options) in [
+        (r#"{"id":"a","id":"b"}"#, "--format jsonl"),
+        (r#"{"id":"a","list":[{"x":1,"x":2}]}"#, "--format jsonl"),
+        (r#"{"id":{"S":"a"},"x":{"S":"1"},"x":{"S":"2"}}"#, ""),
+        (r#"{"Items":[{"id":{"S":"a","S":"b"}}]}"#, ""),
+        (&format!(r#"{{"t":{put},"t":{put}}}"#), ""),
+        ("id\tm\na\t{\"x\":1,\"x\":2}\n", "--header --columns m:JSON"),
+    ] {
+        check(text, &format!("--key id:S {options}"), &["twice"]);
+    }
 }
 
 #[test]
@@ -214,6 +251,7 @@ fn backslash_escapes_are_read_if_the_file_proves_them_and_are_otherwise_asked_fo
         (r#""say ""\""hi\""""""#, r#"say "\"hi\"""#),
         (r#""C:\dir\""#, r"C:\dir\"),
         (r"C:\temp\new", r"C:\temp\new"),
+        (r#""d:\temp""#, r"d:\temp"),
         (r"\\server\share", r"\\server\share"),
     ] {
         check(&format!("id,bio,phone\r\na,{field},\r\n"), OPTIONS, &[&bio(meant)]);
@@ -221,6 +259,9 @@ fn backslash_escapes_are_read_if_the_file_proves_them_and_are_otherwise_asked_fo
     for (text, meant) in [
         ("id,bio\na,x\\\\y\n", "x\\y"),
         ("id\tbio\na\tx\\ny\n", "x\ny"),
+        ("id,bio\na,Ingredients:\\nflour\n", "Ingredients:\nflour"),
+        ("id,bio\na,Plan B:\\tgo\n", "Plan B:\tgo"),
+        ("id,bio\na,Q:\\nwhy\\nA:\\nso\n", "Q:\nwhy\nA:\nso"),
         ("id,bio\na,x\\ny\\b\n", "x\ny\x08"),
         ("id,bio\na,a 6\\\" nail\n", "a 6\" nail"),
         ("id\tbio\tn\na\tx\t\\N\n", "x"),
