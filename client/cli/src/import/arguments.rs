@@ -17,14 +17,14 @@ use crate::restoration::Choice;
 /// Import a CSV or JSON Lines file, or an export from DynamoDB: each record becomes an item.
 ///
 /// One column or field is the key. The value is the whole record, unchanged, so `quoit export` returns the same lines.
-/// Repeating an import does no harm. Blank lines are skipped. A record that may not be stored as the file means it is
+/// A record overwrites the value of its key. Blank lines are skipped. A record that may not be stored as the file means it is
 /// malformed: see --allow.
 ///
 /// Files packed with gzip are unpacked. JSON objects in an array or on several lines are stored on one line each.
 ///
 /// --restore imports the items of `quoit export --format jsonl`: keys, sort keys, siblings and times of expiry. So does
 /// --key key, if the lines have exactly the fields of such an export. With --create, the table gets the options, the feed
-/// and the indexes of the exported one, and appears only when it is whole. If the table has data, --restore needs --replace or --merge.
+/// and the indexes of the exported one, and appears only when it is whole. If the table has data, --restore and an export's definitions need --replace or --merge.
 ///
 /// In a table with a schema, each record becomes an item with attributes. The input is the folder of a full export from
 /// DynamoDB, or DynamoDB JSON: the output of `aws dynamodb scan`, a file for `batch-write-item`, a model of NoSQL Workbench,

@@ -124,10 +124,12 @@ pub(super) async fn destinations(
     original: &Original,
     has_options: bool,
 ) -> Result<Destinations, CommandError> {
+    // Only an export writes the options of a table: into its file, or into the command that it prints.
+    let is_copy = arguments.restore || has_options;
     let is_guarded = match &original.present {
         _ if arguments.choice.replaces() => true,
-        Some(present) => arguments.restore && has_keys(present).await?,
-        None => arguments.restore || has_options,
+        Some(present) => is_copy && has_keys(present).await?,
+        None => is_copy,
     };
     if !is_guarded {
         return Ok(Destinations::direct(client));

@@ -258,3 +258,25 @@ fn a_role_for_a_prefix_suffices_to_replace_a_table_and_the_quota_stays() {
     assert_eq!(tables(&up)["shop-carts"]["quota"]["max_rate"], 777);
     assert_eq!(names(&up), ["shop-carts"]);
 }
+
+#[test]
+fn the_command_that_an_export_of_items_prints_changes_data_only_by_choice() {
+    let up = cluster().nodes(1).start();
+    run(&up, "tables create bank --key id:S");
+    run(&up, r#"put bank ann {"v":{"N":"100"}}"#);
+    let file = up.path("bank").display().to_string();
+    for format in ["jsonl", "dynamodb-json", "raw"] {
+        let export = ["export", "bank", "--format", format, "--output", &file];
+        let printed = String::from_utf8(up.command(&export).output().unwrap().stderr).unwrap();
+        let (_, options) = printed.split('`').nth(1).unwrap().split_once(" import ").unwrap();
+        let import = format!("import {}", options.replace('\'', ""));
+        run(&up, r#"put bank ben {"v":{"N":"30"}}"#);
+        ends(&up, &import, 2, "--replace");
+        run(&up, &format!("{import} --merge --yes"));
+        run(&up, "get bank ben");
+        run(&up, &format!("{import} --replace --yes"));
+        assert_eq!(run(&up, "export bank").lines().count(), 1);
+    }
+    // A file of items alone is no copy of a table.
+    run(&up, &format!("import {file} --table bank --create --key id:S"));
+}
