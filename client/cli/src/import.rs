@@ -129,9 +129,10 @@ pub(crate) async fn run(
     if result.is_ok() {
         result = conclude(&mut destinations).await.and(result);
     }
+    let secured = if result.is_ok() { destinations.secure().await } else { Ok(()) };
     destinations.abandon().await;
     let report = Report { tally: writer.tally, seconds, left_out, has_items, is_staged, result };
-    report.show(arguments, options, output)
+    report.show(arguments, options, output).and(secured)
 }
 
 async fn conclude(destinations: &mut Destinations) -> Result<(), CommandError> {

@@ -62,7 +62,7 @@ pub(super) async fn restore(
         }
         destinations.publish().await?;
         report.is_published = true;
-        published
+        destinations.secure().await.and(published)
     }
     .await;
     volumes::abandon_unpublished(&targets, report).await;

@@ -94,10 +94,14 @@ pub(super) async fn create(
 }
 
 /// Gives a new table the limits of the old one. They follow the data, which they might refuse.
-pub(super) async fn set_quota(client: &Client, name: &str, was: &Table) {
+pub(super) async fn set_quota(
+    client: &Client,
+    name: &str,
+    was: &Table,
+) -> Result<(), CommandError> {
     // The quotas of prefixes hold for the name anyway.
     let quota = was.own_quota();
-    let Some(limits) = limits_text(quota) else { return };
+    let Some(limits) = limits_text(quota) else { return Ok(()) };
     let set = async {
         let table = client.table(&stored_name(name)).await?;
         if limits_text(table.definition().own_quota()).as_ref() != Some(&limits) {
@@ -106,13 +110,14 @@ pub(super) async fn set_quota(client: &Client, name: &str, was: &Table) {
         }
         Ok::<(), CommandError>(())
     };
-    if let Err(error) = set.await {
-        note(&format!("the table {name} is made without its limits ({limits}): {error}"));
-    }
+    set.await.map_err(|it| it.prefixed(&format!("the table {name} lacks its limits ({limits})")))
 }
 
 /// Gives a new table the deletion protection of the old one. An unfinished table has none, so that it can be dropped.
-pub(super) async fn protect(client: &Client, name: &str, was: &Table) {
+pub(super) async fn protect(client: &Client, name: &str, was: &Table) -> Result<(), CommandError> {
+    if !is_protected(was) {
+        return Ok(());
+    }
     let set = async {
         let table = client.table(&stored_name(name)).await?;
         if let Some(schema) = table.schema().and_then(|it| with_protection(it, true)) {
@@ -120,13 +125,7 @@ pub(super) async fn protect(client: &Client, name: &str, was: &Table) {
         }
         Ok::<(), CommandError>(())
     };
-    if is_protected(was)
-        && let Err(error) = set.await
-    {
-        note(&format!(
-            "warning: the table {name} is made without its deletion protection: {error}"
-        ));
-    }
+    set.await.map_err(|it| it.prefixed(&format!("the table {name} lacks its deletion protection")))
 }
 
 /// The number of replicas of the old table in each datacenter of this cluster. Empty if the table had one number for all,

@@ -200,7 +200,7 @@ impl Destinations {
         Ok(())
     }
 
-    /// Gives all staged tables their names at once, and all new tables their quotas and their deletion protection.
+    /// Gives all staged tables their names at once. [`Destinations::secure`] must follow.
     ///
     /// # Errors
     /// No name has changed, unless the error is [`CommandError::Unknown`]. Call [`Destinations::abandon`].
@@ -210,13 +210,27 @@ impl Destinations {
             self.exchange().await?;
             self.staged.clear();
         }
+        Ok(())
+    }
+
+    /// Gives all new tables their quotas and their deletion protection, after they are published.
+    ///
+    /// # Errors
+    /// Names all that is missing. The tables have their names and their data.
+    pub async fn secure(&self) -> Result<(), CommandError> {
+        let mut errors = Vec::new();
         for Destination { model, original, .. } in &self.opened {
             if let Some(model) = model {
-                creation::set_quota(&self.client, &original.name, model).await;
-                creation::protect(&self.client, &original.name, model).await;
+                errors.extend(creation::set_quota(&self.client, &original.name, model).await.err());
+                errors.extend(creation::protect(&self.client, &original.name, model).await.err());
             }
         }
-        Ok(())
+        let all = errors.into_iter().reduce(|all, next| all.advised(&next.to_string()));
+        let Some(error) = all else { return Ok(()) };
+        Err(error.advised(&format!(
+            "the data is stored, and only `{} tables alter` adds what is missing",
+            command::client()
+        )))
     }
 
     /// Programs may have begun to write into a blank table while its copy was filled. Nobody has agreed to lose that.

@@ -280,3 +280,28 @@ fn the_command_that_an_export_of_items_prints_changes_data_only_by_choice() {
     // A file of items alone is no copy of a table.
     run(&up, &format!("import {file} --table bank --create --key id:S"));
 }
+
+#[test]
+fn a_copy_that_does_not_get_its_quota_fails_and_says_that_it_has_its_data() {
+    let up = cluster().nodes(1).start();
+    run(&up, "tables create shop-carts");
+    run(&up, "put shop-carts k old");
+    run(&up, "tables alter shop-carts --max-rate 777");
+    let folder = snapshot(&up);
+    let file = up.path("carts.jsonl").display().to_string();
+    run(&up, &format!("export shop-carts --format jsonl --output {file}"));
+    run(&up, "access grant tenant --role admin --table shop-*");
+    let tenant = up.issue_client("tenant", &[]);
+    for (line, table) in [
+        (format!("import {file} --create --restore --table"), "shop-imported"),
+        (format!("restore {folder} --table shop-carts --into"), "shop-restored"),
+    ] {
+        let mut command = up.quoit();
+        command.arg("--client").arg(&tenant).args(line.split(' ')).arg(table);
+        let output = command.output().unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(5), "{said}");
+        assert!(said.contains("lacks its limits") && !said.contains("no table was"), "{said}");
+        assert_eq!(run(&up, &format!("get {table} k")).trim(), "old");
+    }
+}
