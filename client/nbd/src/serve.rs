@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use quoit_cli::{CommandError, Output, bytes_text, note, say};
+use quoit_cli::{CommandError, Consent, Output, bytes_text, note, say};
 use quoit_client::{Client, Table};
 use quoit_volumes::{Device, Error, Tuning};
 use serde_json::json;
@@ -41,6 +41,8 @@ pub(crate) struct ServeArguments {
     /// Fence a server that runs, or was killed within the last 10 s. It loses the writes since its last flush.
     #[arg(long)]
     take_over: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 pub(crate) async fn run(
@@ -49,13 +51,22 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<(), CommandError> {
     let found = find(client, &arguments.name).await?;
-    // All that can fail on this host comes first, so that a server that cannot start fences nobody.
-    if !arguments.take_over && found.volumes.is_in_use(found.image).await.map_err(failure)? {
+    let is_in_use = found.volumes.is_in_use(found.image).await.map_err(failure)?;
+    if is_in_use && !arguments.take_over {
         return Err(unless_taken_over(Error::InUse(found.name)));
     }
-    let (listener, mut signals) = (listen(arguments, &found.name).await?, Signals::new()?);
-    let opened =
-        found.volumes.open(&found.name, arguments.take_over, Tuning::of(&client.limits())).await;
+    // All that can fail on this host comes first, so that a server that cannot start fences nobody.
+    let listener = listen(arguments, &found.name).await?;
+    if is_in_use {
+        let loss =
+            format!("the other server of {} will lose the writes since its last flush", found.name);
+        arguments.consent.require(client, &loss, &found.name)?;
+    }
+    // Ctrl-C must still end the question above.
+    let mut signals = Signals::new()?;
+    // A server that has started since the check is not fenced without consent either.
+    let takes_over = arguments.take_over && (is_in_use || arguments.consent.is_given());
+    let opened = found.volumes.open(&found.name, takes_over, Tuning::of(&client.limits())).await;
     let server = Arc::new(Server::new(found.name, opened.map_err(unless_taken_over)?));
     announce(&server, &listener.uri(), output);
     let serve = async {

@@ -114,8 +114,12 @@ fn a_second_server_fences_the_first(up: &Up) {
     fill(&first, 2);
     up.fails(&["volume", "serve", "disk", "--port", "0"], 3, "--take-over");
     up.fails(&["volume", "delete", "disk", "--yes"], 3, "--take-over");
+    let loss =
+        "the other server of disk will lose the writes since its last flush; to confirm, add --yes";
+    up.fails(&["volume", "serve", "disk", "--port", "0", "--take-over"], 2, loss);
+    fill(&first, 2);
     let (mut nbd, second) =
-        (first.connect(), Server::start(up, "second", &["disk", "--take-over"]));
+        (first.connect(), Server::start(up, "second", &["disk", "--take-over", "--yes"]));
     nbd.write(AT, &[9; LENGTH]);
     assert_eq!((nbd.ask(FLUSH, 0, 0), nbd.ask(READ, AT, 512), first.stop()), (EIO, EIO, Some(3)));
     assert_eq!(byte_in(&second), 2);
@@ -124,11 +128,12 @@ fn a_second_server_fences_the_first(up: &Up) {
 
 fn a_clone_and_its_origin_go_their_own_ways(up: &Up) {
     // The last server was killed, and has left its socket.
-    let server = Server::start(up, "second", &["disk", "--take-over"]);
+    let server = Server::start(up, "second", &["disk", "--take-over", "--yes"]);
     up.run(&["volume", "snapshot", "disk", "monday"]);
     up.run(&["volume", "clone", "disk@monday", "twin"]);
     fill(&server, 4);
-    let twin = Server::start(up, "twin", &["twin"]);
+    // Without another server, nothing is lost, so nothing is asked.
+    let twin = Server::start(up, "twin", &["twin", "--take-over"]);
     assert_eq!(byte_in(&twin), 3);
     fill(&twin, 5);
     up.run(&["volume", "resize", "twin", "--size", "16T"]);
@@ -216,7 +221,7 @@ fn a_full_table_refuses_data_but_is_flushed_and_trimmed(up: &Up) {
     until("the table has room", || nbd.write(512, &[200; 512]) == 0);
     drop(server);
     assert_eq!(
-        Server::start(up, "first", &["disk", "--take-over"]).connect().read(0, 512),
+        Server::start(up, "first", &["disk", "--take-over", "--yes"]).connect().read(0, 512),
         [last; 512]
     );
 }

@@ -46,7 +46,7 @@ fn real_clients_find_their_data_although_nodes_and_the_server_are_killed() {
     }
 
     drop(server);
-    server = Server::start(&up, "a b.sock", &["disk", "--take-over"]);
+    server = Server::start(&up, "a b.sock", &["disk", "--take-over", "--yes"]);
     shell(&server, &format!("{FIO} --verify_only {JOBS}"));
     shell(
         &server,

@@ -58,7 +58,7 @@ fn a_closed_connection_has_been_flushed(up: &Up, server: Server) -> Server {
     assert_eq!(nbd.write(0, &[9; 512]), 0);
     assert!(nbd.is_closed_by(&head(DISCONNECT, 0, 0)));
     drop(server);
-    let server = Server::start(up, "small", &["small", "--take-over"]);
+    let server = Server::start(up, "small", &["small", "--take-over", "--yes"]);
     assert_eq!(server.connect().read(0, 512), [9; 512]);
     server
 }
