@@ -1,6 +1,6 @@
 //! `quoit restore --at`: has the nodes restore a table to a point in time, and waits for them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use quoit_client::runtime::unless;
 use quoit_client::tracking::{ReplacingError, TrackingChange, WaitError, interim_name};
 use quoit_client::{Client, NewTable, TableChangeError, WallTime};
 use quoit_ring::Table;
+use quoit_ring::tracking::Phase;
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -121,32 +122,47 @@ impl PointInTime {
     }
 }
 
-/// The tables that had these names at a time. Without names: those that had point-in-time recovery.
+/// The tables that had these names at a time. Without names: all that can be restored.
 async fn sources(
     client: &Client,
     names: &[String],
     at: Option<WallTime>,
 ) -> Result<Vec<Table>, CommandError> {
-    let mut names = BTreeSet::from_iter(names.iter().cloned());
     if names.is_empty() {
-        let (record, dropped) = (client.refresh_record().await?, client.dropped_tables().await?);
-        let in_use = record.tables.iter().filter(|table| table.history().is_some());
-        let dropped = dropped.iter().filter(|table| at.is_some() && at < table.dropped);
-        names.extend(in_use.chain(dropped).map(|table| table.full_name().to_owned()));
+        return all_sources(client, at).await;
     }
     let mut sources = Vec::new();
-    for name in names {
-        sources.push(match client.table_at(&name, at).await? {
+    for name in BTreeSet::from_iter(names) {
+        sources.push(match client.table_at(name, at).await? {
             Some(table) => table,
             // The table may be very new. Otherwise this gives the usual error.
-            None => find(client, &name).await?.definition().clone(),
+            None => find(client, name).await?.definition().clone(),
         });
     }
+    Ok(sources)
+}
+
+/// For each name, the table whose history reaches back to a time. A dropped table has had the name before the present one.
+async fn all_sources(client: &Client, at: Option<WallTime>) -> Result<Vec<Table>, CommandError> {
+    let (record, mut dropped) = (client.refresh_record().await?, client.dropped_tables().await?);
+    dropped.retain(|table| at.is_some() && at < table.dropped);
+    dropped.sort_by_key(|table| table.dropped);
+    let mut sources = BTreeMap::new();
+    for table in dropped.iter().chain(&record.tables).filter(|it| obstacle(it, at).is_none()) {
+        sources.entry(table.role_name()).or_insert_with(|| table.clone());
+    }
     if sources.is_empty() {
-        let text = "no table has point-in-time recovery: restore a snapshot or a backup";
+        let text = "no table had point-in-time recovery at that time: `quoit tables` shows the earliest times; or restore a snapshot or a backup";
         return Err(CommandError::BadInput(text.to_owned()));
     }
-    Ok(sources)
+    Ok(sources.into_values().collect())
+}
+
+/// Why a restore of all tables passes over this one. A time that has left the table's window is no reason: the nodes refuse it.
+fn obstacle(table: &Table, at: Option<WallTime>) -> Option<&'static str> {
+    let Some(history) = table.history() else { return Some("it has no point-in-time recovery") };
+    let is_later = history.phase != Phase::Active || at.is_some_and(|at| at < history.since);
+    is_later.then_some("its history begins after that time")
 }
 
 async fn restore_into(
@@ -199,13 +215,22 @@ async fn restore_in_place(
             holder.full_name()
         )));
     }
+    let filled = Vec::from_iter(sources.iter().map(|source| interim_name(source.role_name())));
+    // A user who names no table expects all to go back, and must learn which do not.
+    let is_left = |table: &&Table| {
+        wanted.tables.is_empty() && !holders.contains(table) && !filled.contains(&table.name)
+    };
+    let left = record.tables.iter().filter(is_left);
+    let left = Vec::from_iter(left.filter_map(|it| Some((it.full_name(), obstacle(it, at)?))));
+    let remarks =
+        left.iter().map(|(name, why)| format!("the table {name} is left as it is, because {why}"));
     if !holders.is_empty() {
         holders.iter().try_for_each(|holder| check_protection(holder))?;
-        let losses = Vec::from_iter(holders.iter().map(|holder| losses::of_replacement(holder)));
+        let losses = holders.iter().map(|holder| losses::of_replacement(holder));
+        let losses = Vec::from_iter(losses.chain(remarks.clone()));
         let loss = format!("the restore replaces what is there: {}", losses.join("; "));
         wanted.consent.require(client, &loss, "restore")?;
     }
-    let filled = Vec::from_iter(sources.iter().map(|source| interim_name(source.role_name())));
     let progress = show_progress(client, &filled, "the tables change only at the end");
     let restored = unless(progress, client.restore_in_place(sources, at)).await;
     let record = restored.expect("the progress never ends").map_err(|error| match error {
@@ -217,8 +242,11 @@ async fn restore_in_place(
     let lines = tables.iter().map(|table| {
         format!("the table {} has the values that it had at {}", table.full_name(), time_of(table))
     });
-    let answer = json!({ "tables": Vec::from_iter(tables.iter().map(|it| table_json(it))) });
-    output.tell(&answer, &Vec::from_iter(lines).join("\n"))
+    let answer = json!({
+        "tables": Vec::from_iter(tables.iter().map(|it| table_json(it))),
+        "left": Vec::from_iter(left.iter().map(|(name, why)| json!({ "table": name, "reason": why }))),
+    });
+    output.tell(&answer, &Vec::from_iter(lines.chain(remarks)).join("\n"))
 }
 
 /// The time to which a table was restored.

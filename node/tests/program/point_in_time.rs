@@ -103,6 +103,53 @@ fn one_command_undoes_a_bad_deployment_while_clients_go_on() {
 }
 
 #[test]
+fn a_restore_of_all_tables_passes_over_newer_ones_and_names_what_it_leaves() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create old --recovery 1h");
+    let old = up.client().table("old").expect("it was created");
+    let written = old.replace("k", "good").expect("written");
+    let before = quoit_client::WallTime(written.dot.time.wall().0 + 250);
+    until("the time has passed", || now() > before);
+    for line in [
+        "put old k bad",
+        "tables create new --recovery 1h",
+        "tables create gone --recovery 1h",
+        "tables drop gone --yes",
+        // A newer table has had the name that the old one gets.
+        "tables create old-v1 --recovery 1h",
+        "tables drop old-v1 --yes",
+        "tables rename old old-v1",
+        "tables create old",
+    ] {
+        run(&up, line);
+    }
+    up.fails(&["restore", "--at", "10 minutes ago", "--replace", "--yes"], 2, "no table had");
+    let at = &before.utc_text();
+    up.fails(&["restore", "--table", "new", "--at", at, "--replace", "--yes"], 2, "not to");
+
+    let left = [
+        ("new", "its history begins after that time"),
+        ("old", "it has no point-in-time recovery"),
+    ];
+    let remarks =
+        left.map(|(name, why)| format!("the table {name} is left as it is, because {why}"));
+    up.fails(&["restore", "--at", at, "--replace"], 2, &remarks.join("; "));
+    let restore = ["restore", "--at", at, "--replace", "--yes"];
+    up.fails(&restore, 0, &format!("\n{}", remarks.join("\n")));
+    assert_eq!(run(&up, "get old-v1 k"), "good");
+    let answer = up.json(&restore);
+    assert_eq!(
+        answer["left"],
+        json!(left.map(|(name, why)| json!({ "table": name, "reason": why })))
+    );
+    assert_eq!(
+        (&answer["tables"][0]["table"], &answer["tables"][1]),
+        (&json!("old-v1"), &json!(null))
+    );
+    up.stop();
+}
+
+#[test]
 fn a_dropped_table_can_be_restored_until_it_is_purged() {
     let up = cluster().nodes(1).vnodes(16).start();
     run(&up, "tables create shop-orders --recovery 1h");
