@@ -10,8 +10,6 @@ pub(crate) mod replicas;
 mod schemas;
 mod tidying;
 
-use std::sync::Arc;
-
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use quoit_admin::{
@@ -24,7 +22,7 @@ use quoit_client::{
 };
 use quoit_protocol::schema::is_protected;
 use quoit_ring::TableKind;
-use quoit_ring::{ClusterRecord, NodeId, Table, WallTime};
+use quoit_ring::{NodeId, Table, WallTime};
 use serde_json::{Value, json};
 
 use crate::clock::now_ms;
@@ -268,15 +266,17 @@ async fn alter(
     if arguments.quota.is_given() {
         arguments.quota.apply(client, name).await?;
     }
+    let mut unconfirmed = Vec::new();
     if let Some(replicas) = arguments.replication.clone() {
         // The levels come first, because the new N is checked against them.
         if alteration != TableAlteration::default() {
-            alter_options(client, name, alteration).await?;
+            (_, unconfirmed) =
+                client.alter_table_and_confirm(&stored_name(name), alteration).await?;
             note(&format!("the other options of the table {name} are altered"));
         }
-        return stage_replicas(client, name, replicas.into(), output).await;
+        stage_replicas(client, name, replicas.into(), output).await?;
+        return check_confirmed(&unconfirmed);
     }
-    let mut unconfirmed = Vec::new();
     let tracking = arguments.tracking()?;
     let record = if !tracking.is_empty() {
         feeds::alter(client, name, tracking).await?;
@@ -291,7 +291,8 @@ async fn alter(
         client.record()
     } else {
         let record;
-        (record, unconfirmed) = alter_options(client, name, alteration).await?;
+        (record, unconfirmed) =
+            client.alter_table_and_confirm(&stored_name(name), alteration).await?;
         record
     };
     let Some(table) = record.table(&stored_name(name)) else {
@@ -300,11 +301,13 @@ async fn alter(
              dropped it; list the tables"
         )));
     };
+    let mut answer = table_json(table);
+    if let Err(error) = check_confirmed(&unconfirmed) {
+        answer["unconfirmed"] = unconfirmed.iter().map(NodeId::to_string).collect();
+        output.tell_failure(answer);
+        return Err(error);
+    }
     if output.is_json() {
-        let mut answer = table_json(table);
-        if !unconfirmed.is_empty() {
-            answer["unconfirmed"] = unconfirmed.iter().map(NodeId::to_string).collect();
-        }
         return output.json(&answer);
     }
     let lives = table.options.ttl_ms.map_or_else(|| "for ever".to_owned(), duration_text);
@@ -314,19 +317,16 @@ async fn alter(
     Ok(())
 }
 
-async fn alter_options(
-    client: &Client,
-    name: &str,
-    alteration: TableAlteration,
-) -> Result<(Arc<ClusterRecord>, Vec<NodeId>), CommandError> {
-    let (record, unconfirmed) =
-        client.alter_table_and_confirm(&stored_name(name), alteration).await?;
-    for node in &unconfirmed {
-        note(&format!(
-            "{node} has not confirmed the change: if it runs but is cut off, it gives new values the earlier time to live until it is back"
-        ));
+/// Fails if members have not confirmed a change of the time to live.
+fn check_confirmed(unconfirmed: &[NodeId]) -> Result<(), CommandError> {
+    if unconfirmed.is_empty() {
+        return Ok(());
     }
-    Ok((record, unconfirmed))
+    Err(CommandError::Unknown(format!(
+        "the change is decided, but {} may still give new values the earlier time to live; a member gets the change as soon \
+         as it reaches the others",
+        list_text(unconfirmed)
+    )))
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {

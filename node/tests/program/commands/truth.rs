@@ -3,7 +3,7 @@
 use std::os::unix::fs::symlink;
 use std::{fs, io};
 
-use quoit_sandbox::{fails, has_programs, succeeds};
+use quoit_sandbox::{fails, has_programs, succeeds, until};
 
 use super::{on_terminal, words};
 use crate::{cluster, shared_cluster};
@@ -26,6 +26,23 @@ fn a_revocation_that_has_not_reached_the_cluster_fails() {
     let up = launcher.start();
     assert!(succeeds(&mut revoke("--timeout-ms=30000")).starts_with("revoked "));
     fails(up.quoit().arg("--client").arg(&shop).arg("tables"), 3, "Revoked");
+}
+
+#[test]
+fn a_change_of_the_time_to_live_fails_if_a_member_has_not_confirmed_it() {
+    let up = cluster().start();
+    up.run(&words("tables create sessions --ttl 1h"));
+    up.kill("n3");
+    until("the other members decide", || {
+        let output = up.command(&words("tables alter sessions --w all")).output();
+        output.expect("it runs").status.success()
+    });
+    let output = up.command(&words("tables alter sessions --ttl none --json")).output();
+    let output = output.expect("it runs");
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+    let answer: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one document");
+    assert_eq!(answer["unconfirmed"].to_string(), r#"["n3"]"#);
+    up.fails(&words("tables alter sessions --ttl 2h --n 2"), 4, "n3 may still give new values");
 }
 
 #[test]

@@ -494,7 +494,5 @@ async fn a_change_of_the_time_to_live_names_a_member_that_may_not_know_it() {
         let answer = nodes.ask("PATCH", "/v1/tables/t", &json, br#"{"ttl_ms":null}"#).await;
         (answer.status == 200).then(|| answer.json())
     });
-    for answer in [answer.await, nodes.json(&["tables", "alter", "t", "--ttl", "1h"])] {
-        assert_eq!(answer["unconfirmed"].to_string(), r#"["n3"]"#);
-    }
+    assert_eq!(answer.await["unconfirmed"].to_string(), r#"["n3"]"#);
 }
