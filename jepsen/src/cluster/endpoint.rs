@@ -72,11 +72,20 @@ impl Cluster {
     /// If the cluster was prepared without [`ClusterOptions::serves_data`](super::ClusterOptions::serves_data).
     pub(crate) async fn endpoint(&self, api: Api) -> Result<Endpoint, ClusterError> {
         let tls = self.https.clone().expect("the workload has asked for the endpoint");
-        let arguments = ["token", "create", CLIENT, "--role", "admin"];
-        let token = self.program.output(&self.client_directory, &arguments, READY_TIMEOUT).await?;
-        let (id, secret) = (CLIENT.to_owned(), token.trim().to_owned());
+        let (id, secret) = (CLIENT.to_owned(), self.create_token(CLIENT, "admin").await?);
         let credentials = Credentials { id, secret, session_token: None };
         Ok(Endpoint { api, addresses: self.addresses_of(api), tls, credentials })
+    }
+
+    /// Creates an access token with a role for the whole cluster.
+    pub(crate) async fn create_token(
+        &self,
+        name: &str,
+        role: &str,
+    ) -> Result<String, ClusterError> {
+        let arguments = ["token", "create", name, "--role", role];
+        let token = self.program.output(&self.client_directory, &arguments, READY_TIMEOUT).await?;
+        Ok(token.trim().to_owned())
     }
 
     /// The endpoint of another API, with the same access token.

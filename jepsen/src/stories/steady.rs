@@ -84,6 +84,7 @@ async fn operate(
     time: Duration,
     interval: Duration,
 ) -> Result<(), ClusterError> {
+    let token = cluster.create_token("levels", "monitor").await?;
     let began = Instant::now();
     let mut restarts = 0;
     while began.elapsed() < time {
@@ -91,7 +92,7 @@ async fn operate(
         if let Some(at) = cluster.nodes.iter_mut().position(|node| !node.is_running()) {
             return Err(wrong(format!("n{} has ended by itself", at + 1)));
         }
-        levels.read(cluster, archive, began.elapsed()).await;
+        levels.read(cluster, &token, archive, began.elapsed()).await;
         // The first restart comes early, so that none falls on the end.
         if began.elapsed() < interval / 2 + interval * restarts {
             continue;

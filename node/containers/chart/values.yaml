@@ -118,6 +118,11 @@ serviceAccount:
 podMonitor:
   enabled: false
   labels: {}
+  # A Secret whose key `token` is from `quoit token create prometheus --role monitor`. Without it, the series of single
+  # tables are missing, and the alerts about tables never fire.
+  tokenSecret: ""
+  # How Prometheus checks a node before it sends the token. Default: by `ca.crt` of the Secret for HTTPS, and the Service's name.
+  tlsConfig: {}
 
 # The Jobs that create the cluster and change its members.
 jobs:

@@ -90,7 +90,8 @@ class Release:
 def test_values() -> None:
     """Checks what needs no cluster, and the objects whose kinds the test's cluster does not know."""
     version = "--kube-version=1.34.0"
-    others = {"certManager": {"https": True, **ISSUER}, "podMonitor": {"enabled": True}, "ipv6": True}
+    monitor = {"enabled": True, "tokenSecret": "prometheus"}
+    others = {"certManager": {"https": True, **ISSUER}, "podMonitor": monitor, "ipv6": True}
     for values in ({}, others, {"http": {"data": False}, "podAntiAffinity": "hard"}):
         run("helm", "lint", "--strict", version, CHART, "--values=-", stdin=json.dumps(values))
     for init in ("install", "never"):

@@ -17,7 +17,7 @@ use crate::rights::{self, bearer_token};
 use crate::route::{DataRoute, Route, TableRoute};
 use crate::tag::{self, Preconditions, Unmet};
 use crate::{
-    accept, addition, batch, edit, health, indexes, items, keys, listing, objects, owners,
+    accept, addition, batch, edit, health, indexes, items, keys, listing, metrics, objects, owners,
     partition, tables, transactions, watch,
 };
 
@@ -135,7 +135,7 @@ impl Api {
         match route {
             Route::Healthz => Ok(health::healthz(gateway.host().health())),
             Route::Readyz => self.readiness.answer(request.uri().query(), gateway).await,
-            Route::Metrics => Ok(metrics_text(gateway.host())),
+            Route::Metrics => metrics::answer(gateway, caller, received.take()).await,
             Route::OpenApi => Ok(openapi()),
             Route::Page(_) if self.is_probe_of_dynamodb(request) => {
                 Ok(health::of_dynamodb(gateway.host().health()))
@@ -342,11 +342,6 @@ fn method_not_allowed(route: &Route) -> Problem {
     let allow = HeaderValue::from_str(&methods).expect("methods are plain text");
     let detail = format!("this path accepts {methods}");
     Problem::new(Kind::MethodNotAllowed, detail).with_header(ALLOW, allow).closing()
-}
-
-fn metrics_text(host: &dyn Host) -> Response {
-    let format = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    response::with_body(StatusCode::OK, HeaderValue::from_static(format), host.metrics_text())
 }
 
 fn openapi() -> Response {

@@ -47,6 +47,7 @@ mod items;
 mod keys;
 mod lines;
 mod listing;
+mod metrics;
 mod objects;
 mod owners;
 mod page;

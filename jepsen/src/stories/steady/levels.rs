@@ -50,11 +50,17 @@ pub(super) struct Levels {
 }
 
 impl Levels {
-    /// Reads all measures. A node that is just starting has none.
-    pub(super) async fn read(&mut self, cluster: &Cluster, archive: &Archive, time: Duration) {
+    /// Reads all measures. A node that is just starting has none. The series of tables need a `token` with the role `monitor`.
+    pub(super) async fn read(
+        &mut self,
+        cluster: &Cluster,
+        token: &str,
+        archive: &Archive,
+        time: Duration,
+    ) {
         self.add(BACKUPS, "bucket", time, archive.size_bytes() as f64 / MIB);
         for (at, node) in cluster.nodes.iter().enumerate() {
-            let metrics = cluster.fetch(at, "/metrics").await.unwrap_or_default();
+            let metrics = cluster.fetch_with(token, at, "/metrics").await.unwrap_or_default();
             let is_serving = greatest(&metrics, "quoit_serving") == Some(1.0);
             let (table_files, others) = node.process_id().and_then(count_descriptors).unzip();
             let memory = greatest(&metrics, "quoit_process_resident_memory_bytes");

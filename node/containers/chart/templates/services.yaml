@@ -64,5 +64,16 @@ spec:
   selector:
     matchLabels: {{- include "quoit.nodeLabels" . | nindent 6 }}
   podMetricsEndpoints:
-    - { port: http, path: /metrics }
+    - port: http
+      path: /metrics
+      {{- with .Values.podMonitor.tokenSecret }}
+      authorization:
+        credentials: { name: {{ quote . }}, key: token }
+      {{- if $.Values.http.data }}
+      scheme: https
+      {{- $authority := dict "secret" (dict "name" (include "quoit.httpsSecret" $) "key" "ca.crt") }}
+      {{- $server := printf "%s.%s.svc" (include "quoit.fullname" $) $.Release.Namespace }}
+      tlsConfig: {{ $.Values.podMonitor.tlsConfig | default (dict "ca" $authority "serverName" $server) | toJson }}
+      {{- end }}
+      {{- end }}
 {{- end }}

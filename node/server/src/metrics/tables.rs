@@ -1,6 +1,6 @@
 //! Metrics of the size of each table on this replica.
 //!
-//! `/metrics` needs no role, so the label is the table's id and not its name.
+//! The label is the table's id. `/metrics` shows series with this label only to the role `monitor`.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};

@@ -1,13 +1,15 @@
 //! Tokens and roles: what the page and its requests show to each.
 
+use quoit_sandbox::until_async;
+
 use super::tables::{
     assert_no_script_failed, enter_token, go_to, put, wait_for_items, wait_for_text,
 };
 use super::{save_screenshot, texts};
-use crate::cluster;
-use crate::http::Http;
 use crate::http::browser::{self, Browser};
 use crate::http::tenants::run;
+use crate::http::{Http, client};
+use crate::{cluster, shared_cluster};
 
 #[tokio::test]
 async fn a_tenant_finds_no_name_of_another_tenant_by_http() {
@@ -48,6 +50,37 @@ async fn a_tenant_finds_no_name_of_another_tenant_by_http() {
         nodes.ask("GET", "/v1/tables/secret-other", &headers, b"").await.json().to_string(),
     ];
     assert_eq!(existing, missing.replace("other", "table"));
+
+    let monitor = format!("Bearer {}", run(&nodes, "token create grafana --role monitor"));
+    let metrics = async |headers: &[(&str, &str)]| {
+        let answer = nodes.ask("GET", "/metrics", headers, b"").await;
+        let text = String::from_utf8_lossy(&answer.body);
+        assert!(text.contains("\nquoit_serving 1\n") && text.ends_with("# EOF\n"), "{answer:?}");
+        text.into_owned()
+    };
+    until_async("a monitor sees the tables", async || {
+        metrics(&[("authorization", &monitor)]).await.contains("quoit_table_full{table_id=")
+    })
+    .await;
+    for headers in [&headers[..], &[]] {
+        let text = metrics(headers).await;
+        assert!(!text.contains("table_id"), "{text}");
+    }
+    let wrong = nodes.ask("GET", "/metrics", &[("authorization", "Bearer wrong")], b"").await;
+    assert_eq!(wrong.problem(), (401, "unauthorized".into()));
+}
+
+#[tokio::test]
+async fn a_cluster_without_tokens_shows_all_metrics_under_any_host_name() {
+    let nodes = shared_cluster();
+    run(&nodes, "tables create scraped --max-bytes 30G");
+    let request = "GET /metrics HTTP/1.1\r\nhost: node.example\r\nconnection: close\r\n\r\n";
+    until_async("the table has a series", async || {
+        client::send_raw(nodes.http_address(0), request)
+            .await
+            .contains("quoit_table_full{table_id=")
+    })
+    .await;
 }
 
 #[tokio::test]
