@@ -7,7 +7,7 @@ use hyper::header::{ALLOW, HOST, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Version};
 use quoit_client::NodeId;
-use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Host, Requester};
+use quoit_gateway::{Caller, Endpoint, FinishedRequest, Gateway, Need, Requester};
 
 use crate::page::ClusterDocument;
 use crate::problem::{Kind, Problem};
@@ -221,10 +221,11 @@ async fn dispatch(
     } else {
         Preconditions::default()
     };
+    let changes_table = matches!(rights::need(&route, request.method()), Need::Change(_));
     if !is_read {
         let takes_context = matches!(route, DataRoute::Table(_, TableRoute::Key(_)))
             && request.method() != Method::PATCH;
-        tag::refuse_unkept(request.headers(), takes_context)?;
+        tag::refuse_unkept(request.headers(), takes_context, changes_table)?;
     }
     let action = rights::action(&route, request.method());
     let response = match route {
@@ -235,23 +236,15 @@ async fn dispatch(
             admitted.serve(requester, received.take())
         }
         DataRoute::Table(table, route) => {
-            let is_audited = !is_read
-                && matches!(
-                    route,
-                    TableRoute::Definition(_)
-                        | TableRoute::Indexes(_)
-                        | TableRoute::Rename
-                        | TableRoute::Truncate
-                );
             let request = received.take();
             let answered = serve_table(gateway, &requester, &table, route, request).await;
-            if is_audited {
+            if changes_table {
                 rights::note_change(&requester, action, &table, &answered);
             }
             answered?
         }
     };
-    match preconditions.check_untagged(true) {
+    match preconditions.check_untagged() {
         Ok(()) => Ok(response),
         Err(Unmet::Match) => Err(tag::has_no_tag()),
         Err(Unmet::NoneMatch) => Ok(response::empty(StatusCode::NOT_MODIFIED)),

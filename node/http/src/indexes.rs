@@ -17,7 +17,6 @@ use crate::problem::{Kind, Problem, WriteOutcome};
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
 use crate::tables;
-use crate::tag::Preconditions;
 
 /// What follows `/v1/tables/{table}/indexes` in a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +57,7 @@ pub(crate) async fn serve(
     Query::parse(request.uri().query(), &[])?;
     match (name, request.method().clone()) {
         (Some(name), Method::PUT) => create(requester, table, &name, request).await,
-        (Some(name), Method::DELETE) => drop_index(requester, table, name, request).await,
+        (Some(name), Method::DELETE) => drop_index(requester, table, name).await,
         (name, _) => show(requester, table, name.as_deref()).await,
     }
 }
@@ -82,14 +81,13 @@ async fn create(
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let (client, preconditions, held) = tables::receive_change(requester, table, request).await?;
+    let (client, held) = tables::receive_change(requester, table, request).await?;
     let written =
         written_index(&held.bytes).map_err(|reason| Problem::not_done(Kind::Invalid, reason))?;
     let record = client.refresh_record().await?;
     let known = tables::find_table(&record, table)?;
     let definition = written.definition(name, known)?;
     let existing = known.index(name);
-    check_exists(&preconditions, existing.is_some())?;
     if existing.is_some_and(|index| index.definition != definition) {
         return Err(Problem::not_done(
             Kind::IndexDiffers,
@@ -105,19 +103,12 @@ async fn create(
     Ok(response::json(status, &index_json(index)))
 }
 
-async fn drop_index(
-    requester: &Requester,
-    table: &str,
-    name: String,
-    request: Request<Incoming>,
-) -> Result<Response, Problem> {
-    let preconditions = Preconditions::of_headers(request.headers())?;
+async fn drop_index(requester: &Requester, table: &str, name: String) -> Result<Response, Problem> {
     let client = requester.client(Need::Change(table), TIMEOUT).await?;
     let record = client.refresh_record().await?;
     if tables::find_table(&record, table)?.index(&name).is_none() {
         return Err(unknown_index(&name).with_outcome(WriteOutcome::NotDone));
     }
-    check_exists(&preconditions, true)?;
     change(&client, table, TrackingChange::DropIndex(name)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
@@ -128,15 +119,6 @@ async fn change(
     change: TrackingChange,
 ) -> Result<std::sync::Arc<ClusterRecord>, Problem> {
     client.change_tracking(table, [change]).await.map_err(|error| tables::refusal(error, false))
-}
-
-/// Checks `If-Match` and `If-None-Match`. Indexes have no entity tags, so only `*` matches one.
-fn check_exists(preconditions: &Preconditions, exists: bool) -> Result<(), Problem> {
-    let detail =
-        if exists { "the index exists, and has no entity tag" } else { "there is no such index" };
-    preconditions
-        .check_untagged(exists)
-        .map_err(|_| Problem::not_done(Kind::PreconditionFailed, detail))
 }
 
 /// Reads a definition. The error is the reason for the client.

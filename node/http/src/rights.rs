@@ -43,7 +43,7 @@ pub(crate) fn note_change<T>(
 
 /// The right that a request needs. Each line of a batch that writes needs the right to write as well, and a
 /// transaction needs a right for each of its tables.
-fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
+pub(crate) fn need<'a>(route: &'a DataRoute, method: &Method) -> Need<'a> {
     let DataRoute::Table(table, route) = route else { return Need::Connect };
     match route {
         _ if matches!(*method, Method::GET | Method::HEAD) => Need::Read(table),

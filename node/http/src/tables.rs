@@ -31,7 +31,6 @@ use crate::body;
 use crate::problem::{Kind, Problem};
 use crate::query::{Query, TIMEOUT};
 use crate::response::{self, Response};
-use crate::tag::Preconditions;
 
 /// Greatest time to live of a table's values: a hundred years, in milliseconds. The OpenAPI document has the same
 /// limit.
@@ -211,7 +210,7 @@ async fn create(
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
     let name = &stored_name(full_name);
-    let (client, preconditions, held) = receive_change(requester, name, request).await?;
+    let (client, held) = receive_change(requester, name, request).await?;
     let known = client.refresh_record().await?;
     let table = new_table(&held.bytes, full_name, &known)?;
     let NewTable { kind, options, datacenters, tracking, .. } = &table;
@@ -222,8 +221,7 @@ async fn create(
             known.members.len(),
         )
         .map_err(TableChangeError::Options)?;
-    // Conditions count only for a request that is right otherwise (RFC 9110, section 13.2.1).
-    let existed = check_exists(&preconditions, &known, name)?;
+    let existed = known.table(name).is_some();
     let is_plain =
         options.policy != ConflictPolicy::Register && datacenters.is_empty() && tracking.is_empty();
     let differs = existed || is_plain;
@@ -237,7 +235,7 @@ async fn alter(
     name: &str,
     request: Request<Incoming>,
 ) -> Result<Response, Problem> {
-    let (client, preconditions, held) = receive_change(requester, name, request).await?;
+    let (client, held) = receive_change(requester, name, request).await?;
     let mut document = document(&held.bytes)?;
     let expiry = ExpiryAlteration::of(&mut document)?;
     let feed = feeds::take(&mut document)?;
@@ -254,7 +252,6 @@ async fn alter(
     if feed.is_some() && (expiry.is_some() || alteration != TableAlteration::default()) {
         return Err(impossible("change the feed with a request of its own"));
     }
-    check_exists(&preconditions, &known, name)?;
     let mut unconfirmed = Vec::new();
     let record = match expiry {
         // A background job corrects the expiry of the existing items.
@@ -296,27 +293,12 @@ fn changed<'a>(
     Ok(TableJson::of(requester, table))
 }
 
-/// Checks `If-Match` and `If-None-Match`, and returns whether the table exists. Tables have no entity tags, so only
-/// `*` matches a table.
-fn check_exists(
-    preconditions: &Preconditions,
-    record: &ClusterRecord,
-    name: &str,
-) -> Result<bool, Problem> {
-    let exists = record.table(name).is_some();
-    preconditions.check_untagged(exists).map_err(|_| {
-        let detail = if exists { "the table exists already" } else { "there is no such table" };
-        Problem::not_done(Kind::PreconditionFailed, detail)
-    })?;
-    Ok(exists)
-}
-
 /// Checks the head of a request that changes a table or its indexes, and reads the body.
 pub(crate) async fn receive_change(
     requester: &Requester,
     name: &str,
     request: Request<Incoming>,
-) -> Result<(Client, Preconditions, WholeBody), Problem> {
+) -> Result<(Client, WholeBody), Problem> {
     let headers = request.headers();
     body::check_headers(headers)?;
     // Accepting only JSON also keeps out web pages of other sites, which cannot send this type: see `access`.
@@ -324,10 +306,9 @@ pub(crate) async fn receive_change(
         let detail = "the options must be JSON: send Content-Type: application/json";
         return Err(Problem::new(Kind::UnsupportedMediaType, detail));
     }
-    let preconditions = Preconditions::of_headers(headers)?;
     let client = requester.client(Need::Change(name), TIMEOUT).await?;
     let held = requester.read(request.into_body(), body::JSON_BYTES_MAX).await?;
-    Ok((client, preconditions, held))
+    Ok((client, held))
 }
 
 pub(crate) fn find_table<'a>(

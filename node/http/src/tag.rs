@@ -44,8 +44,17 @@ pub(crate) fn context_of_headers(headers: &HeaderMap) -> Result<Option<Context>,
 }
 
 /// Refuses a write with a header that would protect other writers' values, but that its route does not evaluate.
-pub(crate) fn refuse_unkept(headers: &HeaderMap, takes_context: bool) -> Result<(), Problem> {
-    let detail = if headers.contains_key(IF_UNMODIFIED_SINCE) {
+pub(crate) fn refuse_unkept(
+    headers: &HeaderMap,
+    takes_context: bool,
+    changes_table: bool,
+) -> Result<(), Problem> {
+    let conditions = [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE];
+    // The nodes accept a change that is made already, so two clients could both be told that their condition has held.
+    let detail = if changes_table && conditions.iter().any(|name| headers.contains_key(name)) {
+        "a change of a table or an index cannot keep a condition: If-Match and If-None-Match hold for the keys of \
+         register tables, and for objects"
+    } else if headers.contains_key(IF_UNMODIFIED_SINCE) {
         "two writes may have the same date, so a write cannot keep If-Unmodified-Since: send the ETag of a read in \
          If-Match"
     } else if !takes_context && context_of_headers(headers)?.is_some() {
@@ -170,14 +179,14 @@ impl Preconditions {
         })
     }
 
-    /// Checks the preconditions for something without tags, such as a table: only `*` matches it.
-    pub(crate) fn check_untagged(&self, exists: bool) -> Result<(), Unmet> {
-        self.check_with(|condition| exists && *condition == Condition::Any)
+    /// Checks the preconditions for something that exists and has no tags, such as a table: only `*` matches it.
+    pub(crate) fn check_untagged(&self) -> Result<(), Unmet> {
+        self.check_with(|condition| *condition == Condition::Any)
     }
 
     /// Refuses a write to something that exists and has no tags, unless the preconditions are met.
     pub(crate) fn check_untagged_write(&self) -> Result<(), Problem> {
-        self.check_untagged(true).map_err(|_| has_no_tag().with_outcome(WriteOutcome::NotDone))
+        self.check_untagged().map_err(|_| has_no_tag().with_outcome(WriteOutcome::NotDone))
     }
 
     /// Evaluates both headers, in the order of RFC 9110, section 13.2.2.

@@ -8,7 +8,7 @@ use quoit_gateway::{Need, Requester, TableDefinition};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::{changed, check_exists, document, find_table, invalid, receive_change, refusal};
+use super::{changed, document, find_table, invalid, receive_change, refusal};
 use crate::body;
 use crate::problem::{Kind, Problem};
 use crate::query::Query;
@@ -69,13 +69,12 @@ async fn receive<T: DeserializeOwned>(
         let detail = "the body must be JSON: send Content-Type: application/json";
         return Err(Problem::new(Kind::UnsupportedMediaType, detail));
     }
-    let (client, preconditions, held) = receive_change(requester, name, request).await?;
+    let (client, held) = receive_change(requester, name, request).await?;
     let document = Some(document(&held.bytes)?).filter(serde_json::Value::is_object);
     let document = document.ok_or_else(|| invalid("the body must be a JSON object".to_owned()))?;
     let body =
         T::deserialize(document).map_err(|it| invalid(format!("the body is wrong: {it}")))?;
     let record = client.refresh_record().await?;
     let table = find_table(&record, name)?.clone();
-    check_exists(&preconditions, &record, name)?;
     Ok((client, table, body))
 }

@@ -254,11 +254,6 @@ async fn wrong_requests_get_the_right_status_and_problem() {
     let json = [("content-type", "application/json")];
     let same = nodes.ask("PUT", "/v1/tables/problems", &json, b"{}").await;
     assert_eq!((same.status, &same.json()["n"]), (200, &3.into()));
-    for (table, condition) in [("problems", "if-none-match"), ("new", "if-match")] {
-        let path = format!("/v1/tables/{table}");
-        let refused = nodes.ask("PUT", &path, &[json[0], (condition, "*")], b"{}").await;
-        assert_eq!(refused.problem(), (412, "precondition-failed".into()), "{table}");
-    }
     for (options, status, kind) in [
         (r#"{"policy": "siblings"}"#, 409, "table-differs"),
         (r#"{"policy": "first"}"#, 400, "invalid"),

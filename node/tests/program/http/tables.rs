@@ -50,7 +50,7 @@ async fn a_refused_patch_gives_the_reason_and_changes_nothing() {
     assert_eq!(elsewhere.problem(), (404, "unknown-table".into()));
     let unmet = [JSON[0], ("if-none-match", "*")];
     let refused = nodes.ask("PATCH", PATH, &unmet, br#"{"r": "one"}"#).await;
-    assert_eq!(refused.problem(), (412, "precondition-failed".into()));
+    assert_eq!(refused.problem(), (422, "cannot-be-had".into()));
     assert_eq!(nodes.ask("GET", PATH, &[], b"").await.json(), before);
 }
 

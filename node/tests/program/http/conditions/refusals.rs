@@ -122,6 +122,33 @@ async fn no_write_ignores_a_context_or_a_date() {
     assert_eq!(nodes.ask("GET", &key, &[], b"").await.body, "kept");
 }
 
+#[tokio::test]
+async fn no_change_of_a_table_or_an_index_takes_a_condition() {
+    let nodes = shared_cluster();
+    let (key, _) = table_with_value(&nodes, "unconditional", "register").await;
+    nodes.run(&["index", "create", "unconditional", "old", "--partition", "/user"]);
+    for (method, path, body) in [
+        ("PUT", "", r#"{"policy": "register"}"#),
+        ("PUT", "-new", "{}"),
+        ("PATCH", "", r#"{"ttl_ms": 60000}"#),
+        ("POST", "/rename", r#"{"to": "unconditional-new"}"#),
+        ("POST", "/truncate", "{}"),
+        ("PUT", "/indexes/new", r#"{"partition": "/town"}"#),
+        ("DELETE", "/indexes/old", ""),
+    ] {
+        let path = format!("/v1/tables/unconditional{path}");
+        for name in ["if-match", "if-none-match"] {
+            let answer = nodes.ask(method, &path, &[JSON, (name, "*")], body.as_bytes()).await;
+            assert_refused(&answer.json(), "keys of register tables");
+        }
+    }
+    assert_eq!(nodes.ask("GET", &key, &[], b"").await.body, "kept");
+    for (path, status) in [("-new", 404), ("/indexes/new", 404), ("/indexes/old", 200)] {
+        let path = format!("/v1/tables/unconditional{path}");
+        assert_eq!(nodes.ask("GET", &path, &[], b"").await.status, status, "{path}");
+    }
+}
+
 #[test]
 fn put_stops_reading_at_the_limit_of_a_value() {
     let nodes = shared_cluster();
