@@ -63,7 +63,7 @@ pub(crate) struct TestArguments {
     /// Duration of the test in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = |text: &str| parse_whole_seconds(text, 1..=TIME_MAX))]
     pub(crate) time: u64,
-    /// Number of nodes [default: 9 for grow-shrink, 3 for upgrade, disk-hang and failing directories, 3 in each of several datacenters, otherwise 5].
+    /// Number of nodes [default: 9 for grow-shrink, 4 for slow-join, 3 for upgrade, disk-hang and failing directories, 3 in each of several datacenters, otherwise 5].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     pub(crate) nodes: Option<u16>,
     /// Number of datacenters, over which the nodes and the clients are divided.

@@ -37,7 +37,7 @@
 //!
 //! **Disks.** After SIGKILL the kernel still has everything that a node wrote, so SIGKILL cannot reveal
 //! a missing fsync. For `power-cut`, `power-blink`, `fail-fsync`, `slow-fsync`, `disk-errors`, `disk-hang`, `directory`,
-//! `directory-cut` and `mix` each
+//! `slow-join`, `directory-cut` and `mix` each
 //! node keeps its data on a file system of the suite (FUSE; needs `/dev/fuse` and root). It lives in
 //! this process' memory and knows what was synced: sectors by a sync of their file, names by a sync of
 //! their directory. A power cut kills the node and then keeps all, nothing or a random part of what was
@@ -76,13 +76,14 @@
 //! `datacenter-cut` cuts one datacenter off from the others. At `local-quorum`, no request may fail then. With
 //! `datacenter-burn`, all nodes of a datacenter are lost for good and removed, and then new ones join there.
 //!
-//! **Stories with histories.** Three nemeses say in the history when requests must succeed (`available`), and when they
+//! **Stories with histories.** These nemeses say in the history when requests must succeed (`available`), and when they
 //! may fail (`excused`): for 12 s after a fault, and as long as their level cannot be met.
 //! - `datacenter-join`: the cluster begins without its last datacenter, which joins in one plan. In later rounds it
 //!   leaves first, and in half of these a node is killed during the join.
 //! - `datacenter-loss`: the last datacenter is lost for good and removed, by `quoit recover` if it had most voters. In
 //!   later rounds new nodes join there first. In both stories, clients work in the other datacenters.
 //! - `disk-hang`: the syncs of one node do not return, while it answers everything else. Its status must name a problem.
+//! - `slow-join`: each sync of one member takes 0.4 s while a node joins. No time is excused. In later rounds that node leaves first.
 //! - `directory`: one of the four data directories of a node fails, and later works again or is replaced.
 //!
 //! `all --changes` runs these, and all other tests in which members or datacenters change.

@@ -19,6 +19,7 @@ mod replication;
 mod scene;
 mod selection;
 mod sequence;
+mod slow_join;
 pub(crate) mod split;
 mod upgrade;
 
@@ -177,6 +178,7 @@ async fn hold(
             | Fault::GrowAndShrink
             | Fault::BurnDatacenter
             | Fault::HangDisk
+            | Fault::SlowJoin
             | Fault::FailDirectory
             | Fault::FailDirectoryAndCut
             | Fault::Upgrade,
@@ -302,6 +304,7 @@ async fn begin(
         Fault::JoinDatacenter => datacenters::join(scene).await?,
         Fault::LoseDatacenter => datacenters::lose(scene, level).await?,
         Fault::HangDisk => hang::hang(scene, one, level).await?,
+        Fault::SlowJoin => slow_join::join(scene).await?,
         Fault::FailDirectory | Fault::FailDirectoryAndCut => {
             let story = directories::Story {
                 at: one,

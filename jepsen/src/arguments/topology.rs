@@ -3,7 +3,7 @@
 use quoit_client::Level;
 
 use super::{CommonArguments, TestArguments};
-use crate::cluster::{DIRECTORIES, DiskKind, NetworkKind};
+use crate::cluster::{DIRECTORIES, DiskKind, MEMBERS_MIN, NetworkKind};
 use crate::datacenters::{Datacenters, NODES_EACH};
 use crate::nemesis::{Nemesis, REPLICATION_HIGH};
 use crate::workload::Workload;
@@ -69,7 +69,11 @@ impl TestArguments {
         }
         let is_for_one = matches!(
             nemesis,
-            Nemesis::Members | Nemesis::GrowShrink | Nemesis::Upgrade | Nemesis::Replication
+            Nemesis::Members
+                | Nemesis::GrowShrink
+                | Nemesis::Upgrade
+                | Nemesis::Replication
+                | Nemesis::SlowJoin
         );
         if count > 1 && is_for_one {
             let nemesis = nemesis.name();
@@ -99,6 +103,9 @@ impl TestArguments {
             }
             Nemesis::Replication if self.node_count() < REPLICATION_HIGH.into() => {
                 Err(format!("replication raises N to {REPLICATION_HIGH}: choose more --nodes"))
+            }
+            Nemesis::SlowJoin if self.node_count() <= MEMBERS_MIN => {
+                Err(format!("slow-join adds a node to {MEMBERS_MIN} members: choose more --nodes"))
             }
             nemesis
                 if self.workload == Workload::S3Coded
@@ -167,6 +174,7 @@ mod tests {
             ("session --datacenters 2 --nemesis datacenter-loss", "another workload"),
             ("dynamodb-add --nemesis disk-hang", "another workload"),
             ("set --nemesis addresses --network loopback", "leave --network out"),
+            ("cas --nemesis slow-join --nodes 3", "choose more --nodes"),
             ("sloppy --nemesis replication", "another workload"),
             ("set --nemesis replication --nodes 4", "choose more --nodes"),
             ("set --nemesis delay --network loopback --shards 2", "leave --shards out"),

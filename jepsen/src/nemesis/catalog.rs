@@ -53,6 +53,7 @@ pub(super) enum Fault {
     JoinDatacenter,
     LoseDatacenter,
     HangDisk,
+    SlowJoin,
     FailDirectory,
     FailDirectoryAndCut,
     Upgrade,
@@ -128,6 +129,8 @@ pub(crate) enum Nemesis {
     DiskErrors,
     /// Syncs (fsync) of one node do not return for 20 s or more. Requests must go on, and the node must report it.
     DiskHang,
+    /// Each sync (fsync) of one node takes 0.4 s while another node joins, and no request may fail.
+    SlowJoin,
     /// One of the four data directories of a node fails. Requests must go on, and the node must report it. Then the disk works
     /// again, or is replaced.
     Directory,
@@ -212,6 +215,7 @@ impl Nemesis {
             | Self::FailFsync
             | Self::DiskErrors
             | Self::DiskHang
+            | Self::SlowJoin
             | Self::PowerCut
             | Self::PowerBlink
             | Self::Split
@@ -225,6 +229,7 @@ impl Nemesis {
         match self {
             Self::DatacenterJoin => datacenters.nodes_before_last(nodes),
             Self::Members | Self::GrowShrink => nodes.min(MEMBERS_MIN),
+            Self::SlowJoin => nodes - 1,
             _ => nodes,
         }
     }
@@ -240,7 +245,7 @@ impl Nemesis {
 
     /// Whether nodes join and leave.
     pub(crate) fn changes_members(self) -> bool {
-        matches!(self, Self::Members | Self::GrowShrink | Self::DatacenterBurn)
+        matches!(self, Self::Members | Self::GrowShrink | Self::DatacenterBurn | Self::SlowJoin)
             || self.changes_last_datacenter()
     }
 
@@ -251,13 +256,15 @@ impl Nemesis {
 
     /// Whether this nemesis tells a story: it says in the history when requests must succeed.
     pub(crate) fn is_story(self) -> bool {
-        self.changes_last_datacenter() || matches!(self, Self::DiskHang | Self::Directory)
+        self.changes_last_datacenter()
+            || matches!(self, Self::DiskHang | Self::SlowJoin | Self::Directory)
     }
 
     /// Number of nodes unless the command line has one.
     pub(crate) fn default_nodes(self) -> u16 {
         match self {
             Self::GrowShrink => 9,
+            Self::SlowJoin => MEMBERS_MIN + 1,
             Self::Upgrade | Self::DiskHang | Self::Directory | Self::DirectoryCut => 3,
             _ => 5,
         }
@@ -300,6 +307,7 @@ impl Nemesis {
             Self::DatacenterJoin => one(&[Fault::JoinDatacenter]),
             Self::DatacenterLoss => one(&[Fault::LoseDatacenter]),
             Self::DiskHang => one(&[Fault::HangDisk]),
+            Self::SlowJoin => one(&[Fault::SlowJoin]),
             Self::Directory => one(&[Fault::FailDirectory]),
             Self::DirectoryCut => one(&[Fault::FailDirectoryAndCut]),
             Self::Loss => one(&[Fault::Loss]),
@@ -376,6 +384,7 @@ impl Fault {
                 | Self::JoinDatacenter
                 | Self::LoseDatacenter
                 | Self::HangDisk
+                | Self::SlowJoin
                 | Self::FailDirectory
                 | Self::FailDirectoryAndCut
                 | Self::Upgrade

@@ -45,7 +45,8 @@ impl FileSystem {
         let Some(delay) = delay.filter(|_| state.waiting < WAITING_MAX) else {
             return answer(state.sync(what), reply);
         };
-        let until = Instant::now() + delay.mul_f64(state.random.f64());
+        let until =
+            Instant::now() + delay.mul_f64(state.random.f64()).max(state.faults.sync_delay_min);
         state.waiting += 1;
         drop(state);
         let shared = Arc::clone(&self.shared);

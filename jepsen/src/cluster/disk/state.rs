@@ -12,6 +12,8 @@ use super::tree::Tree;
 pub(crate) struct DiskFaults {
     /// Maximum delay of a sync; each delay is random.
     pub(crate) sync_delay_max: Option<Duration>,
+    /// Minimum of these delays.
+    pub(crate) sync_delay_min: Duration,
     /// Whether syncs wait until this fault ends.
     pub(crate) hangs: bool,
     /// Number of syncs that will fail.
