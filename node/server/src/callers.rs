@@ -42,6 +42,11 @@ struct InFlight {
     action: Option<Box<Entry>>,
     /// The table, if the request reads its feed.
     watched: Option<TableId>,
+    is_write: bool,
+    /// The table in whose metrics the request counts.
+    table: Option<TableId>,
+    /// The other tables of a transaction.
+    further_tables: Vec<TableId>,
 }
 
 /// All connected clients and their requests. The maps are bounded: each request is answered once, and the core
@@ -251,6 +256,7 @@ impl Callers {
         request: u64,
         message: &ClientRequest,
         began: Instant,
+        record: Option<&ClusterRecord>,
     ) {
         let facts = message.facts();
         let Some(label) = facts.label else { return };
@@ -269,7 +275,21 @@ impl Callers {
         let head = message.head();
         let watched = head.filter(|_| label == Label::Watch).map(|head| head.table);
         let trace = head.and_then(|head| head.trace);
-        let in_flight = InFlight { operation, began, trace, action, watched };
+        let counted = |id: TableId| {
+            let table = record?.table_or_owner(id)?;
+            (!table.is_hidden() && !table.is_kept()).then_some(table.id)
+        };
+        let table = head.and_then(|head| counted(head.table));
+        let mut further_tables = Vec::new();
+        if let ClientRequest::Transact(transact) = message {
+            let of_steps = transact.steps.iter().filter_map(|step| counted(step.table));
+            further_tables.extend(of_steps.filter(|it| Some(*it) != table));
+            further_tables.sort_unstable();
+            further_tables.dedup();
+        }
+        let is_write = facts.is_write;
+        let in_flight =
+            InFlight { operation, began, trace, action, watched, is_write, table, further_tables };
         self.in_flight.insert((connection, request), in_flight);
     }
 
@@ -294,8 +314,16 @@ impl Callers {
             }
             _ => None,
         };
-        let Some(InFlight { operation, began, trace, action, watched }) =
-            self.in_flight.remove(&(connection, request))
+        let Some(InFlight {
+            operation,
+            began,
+            trace,
+            action,
+            watched,
+            is_write,
+            table,
+            further_tables,
+        }) = self.in_flight.remove(&(connection, request))
         else {
             // `Hello` and requests for the record or the time are not tracked. A client that is refused even these has no role at
             // all: audit it as a refused connection.
@@ -333,6 +361,9 @@ impl Callers {
             );
         }
         metrics.request(operation, outcome, took);
+        for table in table.into_iter().chain(further_tables) {
+            metrics.table_requests.count(table, is_write, outcome, took);
+        }
     }
 
     fn note_forbidden(

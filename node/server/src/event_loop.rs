@@ -291,7 +291,7 @@ impl EventLoop {
                         self.core.note_wait(now.instant.0.saturating_sub(arrival.0), now);
                     }
                     self.callers.keep_known((connection, request), &mut message);
-                    self.callers.begin(connection, request, &message, at);
+                    self.callers.begin(connection, request, &message, at, self.core.record());
                     if let Some(failure) = self.recorded_rules.put_off(&message) {
                         effects.push(Effect::ToClient {
                             connection,

@@ -17,6 +17,7 @@ mod refusals;
 mod series;
 mod shards;
 mod status;
+mod table_requests;
 mod tables;
 mod tracking;
 
@@ -85,6 +86,8 @@ pub struct Metrics {
     directories: DirectorySeries,
     status: StatusSeries,
     tables: TableSeries,
+    /// The requests for each table.
+    pub table_requests: table_requests::TableRequests,
     quotas: QuotaSeries,
     compactions: CompactionSeries,
     shards: ShardSeries,
@@ -116,6 +119,7 @@ impl Metrics {
             directories: DirectorySeries::new(&mut registry),
             status: StatusSeries::new(&mut registry),
             tables: TableSeries::new(&mut registry),
+            table_requests: table_requests::TableRequests::new(&mut registry),
             quotas: QuotaSeries::new(&mut registry),
             compactions: CompactionSeries::new(&mut registry),
             shards: ShardSeries::new(&mut registry),

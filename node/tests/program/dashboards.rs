@@ -16,7 +16,7 @@ use quoit_ring::{
     VnodeIndex, Zone, assignment,
 };
 use quoit_server::directories::{Directories, Directory};
-use quoit_server::metrics::Metrics;
+use quoit_server::metrics::{Metrics, RequestOutcome};
 use quoit_server::transport::TransportStats;
 
 use crate::generated_page;
@@ -142,6 +142,7 @@ fn the_path_of_a_directory_stays_one_label() {
 fn text() -> String {
     let metrics = Metrics::new();
     metrics.refusals.count("connections", "shop");
+    metrics.table_requests.count(TableId(1), true, RequestOutcome::Done, Duration::ZERO);
     metrics.set_datacenters(
         &traffic([(1, 2), (3, 4)]),
         &record(&["near", "far", "far"]),
@@ -205,6 +206,37 @@ fn the_series_of_a_table_disappear_with_its_data() {
     let deleted = TableStatus { table: TableId(1), live_keys: 0, tombstones: 0, bytes: 0 };
     metrics.set_status(&NodeStatus { tables: vec![deleted], ..status() });
     assert!(!metrics.text().contains("table_id"), "{}", metrics.text());
+}
+
+#[test]
+fn a_hundred_tables_have_series_of_requests_until_they_are_dropped_or_idle() {
+    let metrics = Metrics::new();
+    let read = |id| {
+        metrics.table_requests.count(TableId(id), false, RequestOutcome::Done, Duration::ZERO);
+    };
+    let reads = |id: &str| {
+        let labels = format!(r#"{{table_id="{id}",kind="read",outcome="done"}} "#);
+        let text = metrics.text();
+        let count = text.lines().find_map(|line| line.split_once(&labels));
+        count.map(|(_, count)| count.parse::<u64>().expect("a number"))
+    };
+    (1..=150).for_each(read);
+    read(100);
+    assert_eq!(["1", "100", "101", "other"].map(reads), [Some(1), Some(2), None, Some(50)]);
+
+    let mut record = quoit_admin::sample::record();
+    record.tables.remove(0);
+    metrics.table_requests.free_labels(&record);
+    assert!(!metrics.text().contains(r#"table_id="1""#), "the table is dropped");
+    [101, 102].into_iter().for_each(read);
+    assert_eq!(["101", "102", "other"].map(reads), [Some(1), None, Some(51)]);
+
+    for _ in 0..700 {
+        read(2);
+        metrics.table_requests.free_labels(&record);
+    }
+    read(102);
+    assert_eq!(["2", "3", "102"].map(reads), [Some(701), None, Some(1)]);
 }
 
 /// The status of a node that runs the sweep of a tracked table.

@@ -145,6 +145,7 @@ impl EventLoop {
         self.health.set_replica(status.node, status.recovering_vnodes);
         if let Some(record) = self.core.record() {
             self.metrics.set_quotas(&status, record);
+            self.metrics.table_requests.free_labels(record);
             self.metrics.take_tracking(&mut status, record);
         }
         self.metrics.set_status(&status);

@@ -210,3 +210,25 @@ async fn an_open_request_ends_when_its_table_gets_the_name_of_another_tenant() {
     }
     up.fails(&["get", "games-a", "k"], 1, "");
 }
+
+#[tokio::test]
+async fn the_requests_of_a_table_have_metrics_without_its_name_until_it_is_dropped() {
+    let up = cluster().nodes(1).start();
+    run(&up, "tables create carts");
+    run(&up, "put carts alice full");
+    run(&up, "get carts alice");
+    let metrics = async || {
+        let answer = up.ask("GET", "/metrics", &[], b"").await;
+        String::from_utf8_lossy(&answer.body).into_owned()
+    };
+    let text = metrics().await;
+    for kind in ["read", "write"] {
+        let done =
+            format!(r#"quoit_table_requests_total{{table_id="1",kind="{kind}",outcome="done"}} "#);
+        assert!(text.contains(&done) && !text.contains(&format!("{done}0")), "{text}");
+    }
+    assert!(!text.contains("carts"), "{text}");
+    run(&up, "tables drop carts --yes");
+    until_async("the series are gone", async || !metrics().await.contains("quoit_table_request"))
+        .await;
+}
