@@ -11,6 +11,7 @@ mod jobs;
 mod placement;
 mod problems;
 mod shards;
+mod slowness;
 mod tracking;
 mod waits;
 

@@ -8,6 +8,7 @@ pub mod change;
 mod class;
 mod client_message;
 pub mod decoding;
+pub mod delays;
 pub mod disks;
 pub mod edit;
 mod exchange;

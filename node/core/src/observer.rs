@@ -4,6 +4,7 @@
 //! decision, such as the delay of hedged reads, belongs to [`crate::shard`].
 
 pub(crate) mod counters;
+pub(crate) mod delays;
 pub(crate) mod hot_keys;
 pub(crate) mod large_sets;
 pub(crate) mod load;
@@ -19,6 +20,7 @@ use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
 
 use self::counters::Counters;
+use self::delays::Delays;
 use self::hot_keys::HotKeys;
 use self::large_sets::LargeSets;
 use self::load::Load;
@@ -32,6 +34,7 @@ use crate::turn::disk_watch::DiskSpace;
 /// The figures for status reports, metrics and traces.
 pub(crate) struct Observer {
     pub(crate) counters: Counters,
+    pub(crate) delays: Delays,
     pub(crate) hot_keys: HotKeys,
     pub(crate) slow_keys: SlowKeys,
     pub(crate) large_sets: LargeSets,
@@ -61,6 +64,7 @@ impl Observer {
     pub(crate) fn new(own: NodeId) -> Self {
         Self {
             counters: Counters::default(),
+            delays: Delays::default(),
             hot_keys: HotKeys::default(),
             slow_keys: SlowKeys::default(),
             large_sets: LargeSets::default(),

@@ -128,6 +128,8 @@ pub struct EventLoop {
     busy: Duration,
     /// Whether the last batch had more than one event.
     was_crowded: bool,
+    /// The last time at which the loop took no messages, because too many writes waited for the disk.
+    room_since: std::time::Instant,
     observed_at: std::time::Instant,
     damage_logged: Option<String>,
     /// The memory of an empty list of effects, kept for the next batch.
@@ -166,7 +168,7 @@ impl EventLoop {
         self.connect_members(self.known_members());
         self.share_record();
         loop {
-            self.wait(&mut batch).await;
+            let due = self.wait(&mut batch).await;
             let began = std::time::Instant::now();
             let (now, events) = (self.clock.now(), batch.count());
             self.was_crowded = events > 1;
@@ -175,6 +177,7 @@ impl EventLoop {
             self.check_directory(now, &mut effects);
             self.handle(now, &mut batch, &mut effects);
             self.carry_out(now, &mut effects).await;
+            self.core.note_delay(observation::milliseconds(due.elapsed()));
             self.report(now, events, began);
             shutdown = match shutdown {
                 Shutdown::Done => break,
@@ -186,15 +189,24 @@ impl EventLoop {
         standing
     }
 
-    /// Waits for the first event, and then collects all others that are ready.
-    async fn wait(&mut self, batch: &mut EventBatch) {
+    /// Waits for the first event, and then collects all others that are ready. Returns since when the batch is due.
+    async fn wait(&mut self, batch: &mut EventBatch) -> std::time::Instant {
         // While too many writes wait for the disk, no messages are taken. The inbox then fills up, and QUIC's
         // flow control stops the senders. Storage answers are still handled, so operations in progress go on.
         let has_room = self.has_room();
-        self.storage.polling().wait_for(self.first_event(batch, has_room)).await;
+        let timeout = self.timeout();
+        let planned = std::time::Instant::now() + timeout;
+        self.storage.polling().wait_for(self.first_event(batch, has_room, timeout)).await;
+        let woken = std::time::Instant::now();
+        if !has_room {
+            self.room_since = woken;
+        }
+        // Clients are left out: they wait behind their own requests. Nor is the loop to blame for a wait for the disk.
+        let of_peer = batch.messages.iter().find(|it| matches!(*it.inbound, Inbound::Peer { .. }));
+        let due = of_peer.map_or(woken, |it| it.at.max(self.room_since)).min(planned);
         if batch.count() == 1 && !self.was_crowded {
             // A single event on an idle node: do not yield, there is nothing to batch it with.
-            return;
+            return due;
         }
         tokio::task::yield_now().await;
         let room = BATCH_EVENTS_MAX.saturating_sub(batch.count());
@@ -209,6 +221,7 @@ impl EventLoop {
         {
             batch.post.push(post);
         }
+        due
     }
 
     /// Whether the writer can take more. A stopped shard gives it nothing, and must go on hearing gossip and operators.
@@ -216,16 +229,20 @@ impl EventLoop {
         self.storage.has_room() || self.core.stop_reason().is_some()
     }
 
-    /// Waits for an event or for the core's next deadline. Takes messages only if the writer `has_room`.
-    async fn first_event(&mut self, batch: &mut EventBatch, has_room: bool) {
+    /// How long the loop waits if no event comes.
+    fn timeout(&self) -> Duration {
         let now = self.clock.now().instant;
         // The steps of a start and of a stop also wait for other shards, which send no event for that.
         let is_starting = !self.ready && self.shard.is_first();
         let is_hurried = self.is_stopping || (is_starting && !self.shard.is_whole());
         let wait_max = if is_hurried { HURRIED_WAIT_MAX } else { IDLE_WAIT_MAX };
-        let until_deadline = self.core.next_deadline().map_or(wait_max, |deadline| {
+        self.core.next_deadline().map_or(wait_max, |deadline| {
             Duration::from_micros(deadline.0.saturating_sub(now.0)).min(wait_max)
-        });
+        })
+    }
+
+    /// Waits for an event or for the timeout. Takes messages only if the writer `has_room`.
+    async fn first_event(&mut self, batch: &mut EventBatch, has_room: bool, timeout: Duration) {
         let has_siblings = !self.shard.is_whole();
         tokio::select! {
             _ = self.inbound.recv_many(&mut batch.messages, BATCH_EVENTS_MAX), if has_room => {}
@@ -252,7 +269,7 @@ impl EventLoop {
                 let reason = self.reload_refusal.borrow_and_update().clone();
                 self.core.set_reload_refusal(reason);
             }
-            () = tokio::time::sleep(until_deadline) => {}
+            () = tokio::time::sleep(timeout) => {}
         }
     }
 

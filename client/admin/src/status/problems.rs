@@ -119,6 +119,8 @@ impl ClusterView {
         problems.extend(self.returned_members());
         let of_nodes = troubles.shared.into_iter().chain(minor.shared);
         problems.extend(of_nodes.map(|(trouble, nodes)| self.problem(&trouble, &nodes, newest)));
+        problems.extend(self.slow_processors());
+        problems.extend(self.slow_links());
         problems.extend(self.waiting_moves());
         problems.extend(self.high_lags(&outage));
         problems.extend(self.differing_rules());

@@ -56,6 +56,11 @@ impl Cluster {
         is_majority(replicas, |it| epoch_of(it) > epoch)
     }
 
+    /// Whether most members have left this node behind.
+    pub(crate) fn lags(&self, now: Instant) -> bool {
+        self.is_left_behind(self.own(), self.consensus.members(), now)
+    }
+
     /// Whether a node has a slow disk, and a majority of these replicas can be reached and has not.
     pub(crate) fn has_slower_disk(
         &self,

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use quoit_protocol::activity::Activity;
+use quoit_protocol::delays::DELAY_ENTRY_END;
 use quoit_protocol::feed::{LAG_ENTRY_END, SWEEP_ENTRY_END};
 use quoit_protocol::status::{
     ExchangeStatus, NodeStatus, RepairStatus, SHARDS, ScrubStatus, shard_counter,
@@ -117,7 +118,7 @@ fn join<T, K: PartialEq>(
 
 fn add_counter((name, all): &mut (String, u64), (_, one): (String, u64)) {
     *all = match name.as_str() {
-        name if name.ends_with(LAG_ENTRY_END) => one.max(*all),
+        name if name.ends_with(LAG_ENTRY_END) || name.ends_with(DELAY_ENTRY_END) => one.max(*all),
         name if name.ends_with(SWEEP_ENTRY_END) => one.min(*all),
         _ => all.saturating_add(one),
     };

@@ -21,6 +21,8 @@ const OUTVOTING_PEERS: usize = 2;
 impl NodeCore {
     /// Does what is due once a second: checks the clock and the disk, and pings the peers.
     pub(super) fn on_ping_due(&mut self, now: Now, effects: &mut Effects) {
+        self.observer.delays.note(now.instant.ms_since(self.cluster.process.next_ping));
+        self.observer.delays.end_second(self.cluster.lags(now.instant));
         self.cluster.process.resumed = self.cluster.process.last_resumed(now.instant);
         self.cluster.process.next_ping = now.instant.plus_ms(PING_EVERY_MS);
         self.check_clock(now);

@@ -103,6 +103,8 @@ impl NodeCore {
                  that need this one wait, so check the disk and what else uses it"
             )
         }));
+        problems
+            .extend(self.observer.delays.lag_problem().filter(|_| self.cluster.lags(now.instant)));
         problems.extend(self.shard.scrub.read_problem(&figures.read_errors, now.instant));
         problems.extend(self.observer.notices.lost_stand_ins.clone());
         problems.extend(self.reload_problem());
@@ -128,6 +130,7 @@ impl NodeCore {
         counters.extend(self.shard().is_first().then(|| (DOUBTS_EXPIRIES.to_owned(), 1)));
         counters.extend(self.shard.sweeps.entries());
         counters.extend(self.observer.load.named_refusals());
+        counters.extend(self.observer.delays.entries());
         let (refills, config) = (&mut self.observer.refills, &self.cluster.config);
         let bytes = figures.tables.iter().map(|(_, held)| held.bytes).sum();
         refills.observe((held, recovering + marked), bytes, config, now.instant);

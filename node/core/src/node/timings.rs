@@ -1,4 +1,6 @@
-//! What the driver reports about the time of requests. The share of background work follows from it (`crate::shard::share`).
+//! What the driver reports about times. The share of background work follows from those of requests (`crate::shard::share`).
+
+use quoit_ring::NodeId;
 
 use super::NodeCore;
 use crate::event::{CoreTask, Tag};
@@ -29,6 +31,16 @@ impl NodeCore {
         };
         let is_busy = self.shard.pacing.foreground.is_busy(now.instant);
         self.shard.pacing.share.on_step(work, took_us, is_busy, now.instant);
+    }
+
+    /// Reports how long after it was due the event loop has finished a batch of events. Only the node's status shows that.
+    pub fn note_delay(&mut self, delay_ms: u64) {
+        self.observer.delays.note(delay_ms);
+    }
+
+    /// Reports the round trip to each connected peer, for the node's status. Call this about once a second.
+    pub fn note_round_trips(&mut self, round_trips_ms: impl Iterator<Item = (NodeId, u64)>) {
+        self.observer.delays.note_round_trips(round_trips_ms);
     }
 
     /// Reports how long a request of a client has waited in a queue of this node.

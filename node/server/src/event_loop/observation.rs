@@ -104,6 +104,8 @@ impl EventLoop {
     fn observe_shard(&mut self, held: StoreFigures, now: Now) -> Observation {
         let transport = self.transport.stats();
         self.core.set_twins(transport.twins.clone());
+        let round_trips = transport.round_trips.iter();
+        self.core.note_round_trips(round_trips.map(|(peer, took)| (*peer, milliseconds(*took))));
         if let Some(text) = &held.damage
             && held.damage != self.damage_logged
         {
@@ -166,4 +168,8 @@ impl EventLoop {
         }
         text
     }
+}
+
+pub(super) fn milliseconds(time: std::time::Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -228,6 +228,7 @@ impl EventLoop {
             is_sibling_stuck: false,
             busy: Duration::ZERO,
             was_crowded: false,
+            room_since: std::time::Instant::now(),
             observed_at: std::time::Instant::now(),
             damage_logged: None,
             spare_effects: Vec::new(),

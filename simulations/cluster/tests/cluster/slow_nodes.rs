@@ -1,5 +1,6 @@
 //! One slow replica of three fails no request, also while the cluster record changes.
 
+use quoit_protocol::delays::Delayed;
 use quoit_protocol::{ClientRequest, TableChange};
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, TableId};
@@ -98,4 +99,45 @@ fn the_status_of_a_node_says_while_its_disk_is_slow() {
     world.slow_down_disk(node(3), 0);
     callers.run_ms(&mut world, 1_000);
     assert!(!is_named(&mut world, 3));
+}
+
+#[test]
+fn the_status_of_a_node_says_while_it_lags_in_saving_the_record_unless_all_do() {
+    for (syncs_ms, expected) in [([0, 0, 1_500], [false, false, true]), ([400; 3], [false; 3])] {
+        let (mut world, _) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+        let named = |world: &mut World| {
+            let mut problems = |id| world.status(node(id)).problems.concat();
+            [1, 2, 3].map(|id| problems(id).contains("slow to save the cluster record"))
+        };
+        (1..).zip(syncs_ms).for_each(|(id, sync_ms)| world.slow_down_disk(node(id), sync_ms));
+        for number in 0..16 {
+            let (name, options) = (format!("t{number}"), options(ConflictPolicy::Latest));
+            world.change_tables(node(1), TableChange::Create { name, options });
+            world.run_ms(500);
+            assert!(number > 2 || named(&mut world) == [false; 3], "a short lag is no problem");
+        }
+        assert_eq!(named(&mut world), expected);
+        world.slow_down_disk(node(3), 0);
+        world.run_ms(8_000);
+        assert_eq!(named(&mut world), [false; 3]);
+    }
+}
+
+#[test]
+fn a_node_that_stands_still_again_and_again_reports_a_lasting_delay_but_not_after_one_pause() {
+    let (mut world, _) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    let delay_ms = |world: &mut World, id| {
+        Delayed::EventLoop.of(&world.status(node(id))).expect("all nodes report it").lasting_ms
+    };
+    world.run_ms(20_000);
+    world.pause(node(3), 20_000);
+    world.run_ms(21_000);
+    assert_eq!(delay_ms(&mut world, 3), 0);
+    for _ in 0..16 {
+        world.pause(node(3), 1_500);
+        world.run_ms(1_510);
+    }
+    assert!(delay_ms(&mut world, 3) >= 400 && delay_ms(&mut world, 1) == 0);
+    world.run_ms(4_000);
+    assert_eq!(delay_ms(&mut world, 3), 0);
 }
