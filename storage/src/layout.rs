@@ -244,6 +244,11 @@ impl StoredKey {
         self.bytes.slice(FIXED_BYTES..FIXED_BYTES + self.partition_bytes())
     }
 
+    /// Whether the sort key is not empty.
+    pub(crate) fn has_sort_key(&self) -> bool {
+        self.bytes.len() > FIXED_BYTES + self.partition_bytes()
+    }
+
     /// The sort key.
     pub fn sort(&self) -> Bytes {
         self.bytes.slice(FIXED_BYTES + self.partition_bytes()..)

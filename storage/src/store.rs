@@ -65,6 +65,7 @@ mod maintainer;
 mod masks;
 mod mutation;
 mod open;
+mod partitions;
 mod prepare;
 mod promises;
 mod reader;
@@ -121,6 +122,7 @@ pub use loss::{is_held_by_others, vnodes_of};
 pub use maintainer::Maintainer;
 pub use mutation::{Change, Mutation, MutationOutcome, Saving};
 pub use open::{Opened, open};
+pub use partitions::PartitionSize;
 pub use reader::{
     Found, PageRange, PageRow, Portion, ReadErrors, ReadResult, Reader, StoreFigures,
 };
@@ -191,6 +193,7 @@ struct Shared {
     /// The last damage that was found in the tables.
     damage: Mutex<Option<String>>,
     read_errors: Mutex<ReadErrors>,
+    partitions: Mutex<partitions::Partitions>,
     /// Why the last flush failed; `None` if it did not.
     flush_failure: Mutex<Option<String>>,
     /// The last sequence that was committed.

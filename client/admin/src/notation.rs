@@ -302,8 +302,23 @@ fn stored_part(attribute: &SchemaKey, written: &[u8]) -> Result<Bytes, Unfit> {
     })
 }
 
+/// The written form of the partition key of a global index. A key of several fields keeps its stored form.
+pub(crate) fn written_index_partition(stored: &Bytes) -> Bytes {
+    let key_type = match stored.first() {
+        Some(1) => SchemaKeyType::Number,
+        Some(2) => SchemaKeyType::String,
+        Some(3) => SchemaKeyType::Binary,
+        _ => return stored.clone(),
+    };
+    written_as(Some(key_type), &stored.slice(1..))
+}
+
 fn written_part(attribute: Option<&SchemaKey>, stored: &Bytes) -> Bytes {
-    match attribute.map(|attribute| attribute.key_type) {
+    written_as(attribute.map(|attribute| attribute.key_type), stored)
+}
+
+fn written_as(key_type: Option<SchemaKeyType>, stored: &Bytes) -> Bytes {
+    match key_type {
         None | Some(SchemaKeyType::String) => stored.clone(),
         Some(SchemaKeyType::Binary) => STANDARD.encode(stored).into(),
         Some(SchemaKeyType::Number) => Number::from_key_bytes(stored)
@@ -320,6 +335,14 @@ mod tests {
 
     fn key(partition: &str, sort: &str) -> Key {
         Key { partition: partition.to_owned().into(), sort: sort.to_owned().into() }
+    }
+
+    #[test]
+    fn the_partition_key_of_an_index_is_written_like_its_field() {
+        use quoit_protocol::index::{FieldValue, partition_key};
+        let fields: [FieldValue; 3] = [42.into(), "ann".into(), vec![0xff].into()];
+        let written = fields.map(|field| written_index_partition(&partition_key(&[field])));
+        assert_eq!(written, ["42", "ann", "/w=="]);
     }
 
     #[test]

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quoit_client::Client;
-use quoit_protocol::activity::{Activity, LargeSet, OperationActivity, ShownKey, SlowKey};
+use quoit_protocol::activity::{
+    Activity, CostlyPartitions, LargeSet, OperationActivity, ShownKey, ShownPartition, SlowKey,
+};
 use quoit_protocol::status::{DISK_SIZE_BYTES, KEYS_WITHHELD, NodeStatus, TableStatus};
 use quoit_ring::{ClusterRecord, NodeId, TableId};
 use serde_json::{Map, Value, json};
@@ -16,11 +18,11 @@ use serde_json::{Map, Value, json};
 use crate::hints;
 use crate::json::{key_json, nodes_json};
 use crate::members::KnownChanges;
-use crate::notation::Notation;
+use crate::notation::{Notation, written_index_partition};
 use crate::shares::{Share, share_json, shares};
 use crate::status::{BackupState, ClusterView};
 
-/// Maximum number of hot keys, of large sibling sets and of slow keys that are shown for the whole cluster.
+/// Maximum length of each list of keys or partitions for the whole cluster.
 const KEYS_MAX: usize = 20;
 
 /// The state and activity of the whole cluster at one moment.
@@ -37,6 +39,8 @@ pub struct ClusterOverview {
     pub large_sets: Vec<LargeSet>,
     /// The slow requests, the slowest one first.
     pub slow_keys: Vec<SlowKeyRow>,
+    /// The large partitions and the reads of many dead rows, each the worst one first.
+    pub partitions: CostlyPartitions,
 }
 
 /// A key that is requested often, with its rates over all nodes.
@@ -79,7 +83,8 @@ impl ClusterOverview {
         api_operations.sort_by(|one, other| one.name.cmp(&other.name));
         let (hot_keys, large_sets) = (hot_keys(&activities), large_sets(&activities));
         let slow_keys = slow_keys(&activities);
-        Self { view, operations, api_operations, hot_keys, large_sets, slow_keys }
+        let partitions = partitions(&activities);
+        Self { view, operations, api_operations, hot_keys, large_sets, slow_keys, partitions }
     }
 
     /// Shows members that did not answer as in `earlier`, unless no other member reaches them either.
@@ -154,6 +159,19 @@ impl ClusterOverview {
             shown.insert("node".into(), row.node.to_string().into());
             Value::Object(shown)
         });
+        let large_partitions = self.partitions.large.iter().map(|large| {
+            let mut row = self.partition_json(&large.partition);
+            row.insert("rows".into(), large.rows.into());
+            row.insert("bytes".into(), large.bytes.into());
+            Value::Object(row)
+        });
+        let dead_row_reads = self.partitions.dead_row_reads.iter().map(|read| {
+            let mut row = self.partition_json(&read.partition);
+            row.insert("is_export".into(), read.is_export.into());
+            row.insert("dead_rows".into(), read.dead_rows.into());
+            row.insert("age_ms".into(), read.age_ms.into());
+            Value::Object(row)
+        });
         let problems: Vec<Value> =
             self.view.problems().iter().map(crate::problem::Problem::json).collect();
         json!({
@@ -167,6 +185,8 @@ impl ClusterOverview {
             "hot_keys": self.shows_keys().then(|| Vec::from_iter(hot_keys)),
             "large_sets": self.shows_keys().then(|| Vec::from_iter(large_sets)),
             "slow_keys": self.shows_keys().then(|| Vec::from_iter(slow_keys)),
+            "large_partitions": self.shows_keys().then(|| Vec::from_iter(large_partitions)),
+            "dead_row_reads": self.shows_keys().then(|| Vec::from_iter(dead_row_reads)),
             "hints": self.hints_json(),
             "exchanges": self.exchanges_json(),
             "changes": self.view.changes_json(),
@@ -255,6 +275,12 @@ impl ClusterOverview {
         row
     }
 
+    fn partition_json(&self, shown: &ShownPartition) -> Map<String, Value> {
+        let mut row = self.key_json(&shown.key);
+        row.insert("index".into(), shown.index.clone().into());
+        row
+    }
+
     fn hints_json(&self) -> Vec<Value> {
         let of_node = |(holder, status): (&NodeId, &NodeStatus)| {
             let holder = holder.to_string();
@@ -317,7 +343,16 @@ fn operations_json<'a>(operations: impl IntoIterator<Item = &'a OperationActivit
 fn write_keys(activity: &mut Activity, record: &ClusterRecord) {
     let hot = activity.hot_keys.iter_mut().map(|it| &mut it.key);
     let large = activity.large_sets.iter_mut().map(|it| &mut it.key);
-    for shown in hot.chain(large).chain(activity.slow_keys.iter_mut().map(|it| &mut it.key)) {
+    let slow = activity.slow_keys.iter_mut().map(|it| &mut it.key);
+    let sized = activity.partitions.large.iter_mut().map(|it| &mut it.partition);
+    let read = activity.partitions.dead_row_reads.iter_mut().map(|it| &mut it.partition);
+    let (of_indexes, of_tables): (Vec<_>, Vec<_>) =
+        sized.chain(read).partition(|it| it.index.is_some());
+    for ShownPartition { key: shown, .. } in of_indexes {
+        shown.key.partition = written_index_partition(&shown.key.partition);
+    }
+    let of_tables = of_tables.into_iter().map(|it| &mut it.key);
+    for shown in hot.chain(large).chain(slow).chain(of_tables) {
         if let Some(table) = record.table_by_id(shown.table) {
             shown.key = Notation::of(table).written_key(&shown.key);
         }
@@ -385,6 +420,28 @@ fn slow_keys(activities: &[(NodeId, Activity)]) -> Vec<SlowKeyRow> {
     rows.sort_by_key(|row| std::cmp::Reverse(row.slow.took_us));
     rows.truncate(KEYS_MAX);
     rows
+}
+
+/// Returns the costly partitions. Of several reports of one partition, the worst counts.
+fn partitions(activities: &[(NodeId, Activity)]) -> CostlyPartitions {
+    let reports = || activities.iter().map(|(_, activity)| &activity.partitions);
+    let large = reports().flat_map(|it| &it.large);
+    let reads = reports().flat_map(|it| &it.dead_row_reads);
+    CostlyPartitions {
+        large: worst(large, |it| (&it.partition, it.weight)),
+        dead_row_reads: worst(reads, |it| (&it.partition, it.dead_rows)),
+    }
+}
+
+/// Returns the rows with the greatest figures, one for each partition.
+fn worst<'a, T: Clone + 'a>(
+    rows: impl Iterator<Item = &'a T>,
+    facts: impl Fn(&'a T) -> (&'a ShownPartition, u64),
+) -> Vec<T> {
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_by_key(|row| std::cmp::Reverse(facts(*row).1));
+    let mut seen = BTreeSet::new();
+    rows.into_iter().filter(|row| seen.insert(facts(*row).0)).take(KEYS_MAX).cloned().collect()
 }
 
 #[cfg(test)]

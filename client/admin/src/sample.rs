@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quoit_client::{Context, Reading, Service, Trail, Value};
-use quoit_protocol::activity::{Activity, HotKey, LargeSet, Measured, OperationActivity, ShownKey};
+use quoit_protocol::activity::{
+    Activity, CostlyPartitions, DeadRowRead, HotKey, LargePartition, LargeSet, Measured,
+    OperationActivity, ShownKey, ShownPartition,
+};
 use quoit_protocol::feed::lag_entry;
 use quoit_protocol::status::{
     MemberStatus, NodeStatus, SHARDS, StorageStatus, TableStatus, shard_counter,
@@ -198,6 +201,19 @@ pub fn view(answers: Vec<NodeStatus>, silent: &[u64]) -> ClusterView {
     }
 }
 
+/// Returns a partition of `carts` with this number of rows, and a query of its index that has passed as many dead ones.
+pub(crate) fn partitions(rows: u64) -> CostlyPartitions {
+    let partition = |name: &[u8], index: Option<&str>| ShownPartition {
+        key: ShownKey::new(TableId(2), VnodeIndex(1), name, b""),
+        index: index.map(str::to_owned),
+    };
+    let large =
+        LargePartition { partition: partition(b"bob", None), rows, bytes: 3 << 20, weight: rows };
+    let partition = partition(b"monday", Some("by-day"));
+    let read = DeadRowRead { partition, is_export: false, dead_rows: rows, age_ms: 5_000 };
+    CostlyPartitions { large: vec![large], dead_row_reads: vec![read] }
+}
+
 /// Returns an overview of two nodes that answer and one that is down.
 pub fn overview() -> ClusterOverview {
     let key = ShownKey::new(TableId(2), VnodeIndex(3), b"alice", b"");
@@ -214,6 +230,7 @@ pub fn overview() -> ClusterOverview {
         large_sets: vec![LargeSet { key, siblings: 5, bytes: 2_048, age_ms: 61_000 }],
         exchanges: Vec::new(),
         slow_keys: Vec::new(),
+        partitions: partitions(4_000),
         measured: Measured {
             operations: vec![operation("get", 1_200), operation("put", 30)],
             in_flight: 3,

@@ -20,9 +20,9 @@ use quoit_client::{Client, MembersError};
 use crate::failure::CommandError;
 use crate::output::Output;
 
-/// Show what the cluster is doing: rates, response times, hot keys, large sibling sets, repair.
+/// Show what the cluster is doing: rates, response times, hot keys, large partitions, reads of dead rows, repair.
 ///
-/// Keys: 1 to 6 or Tab switch panes, s sorts by the next column, r reverses the order, p pauses,
+/// Keys: 1 to 8 or Tab switch panes, s sorts by the next column, r reverses the order, p pauses,
 /// q or Ctrl-C quits.
 #[derive(Debug, Args)]
 pub struct TopArguments {

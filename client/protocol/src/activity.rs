@@ -48,6 +48,60 @@ pub struct Activity {
     /// The keys of the slowest requests of the last minute, the slowest first.
     #[serde(default)]
     pub slow_keys: Vec<SlowKey>,
+    /// The partitions that are costly to read. Clients of the previous release must get none.
+    #[serde(default, skip_serializing_if = "CostlyPartitions::is_empty")]
+    pub partitions: CostlyPartitions,
+}
+
+/// The partitions that are costly to read.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct CostlyPartitions {
+    /// The largest partitions of which the node is a replica, the largest first.
+    pub large: Vec<LargePartition>,
+    /// The recent reads that have passed the most dead rows, at most one for each partition.
+    pub dead_row_reads: Vec<DeadRowRead>,
+}
+
+impl CostlyPartitions {
+    /// Whether both lists are empty.
+    pub fn is_empty(&self) -> bool {
+        self.large.is_empty() && self.dead_row_reads.is_empty()
+    }
+}
+
+/// A partition of a table, or of one of its global indexes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ShownPartition {
+    /// The table, and the partition key in it or in its index.
+    pub key: ShownKey,
+    /// The name of the index.
+    pub index: Option<String>,
+}
+
+/// A partition with many rows or many bytes. Both figures are estimates, and may be too low until the scrub has passed the partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LargePartition {
+    /// The partition.
+    pub partition: ShownPartition,
+    /// Number of rows with a value, which may have expired.
+    pub rows: u64,
+    /// Size of the keys and values.
+    pub bytes: u64,
+    /// The figure by which partitions are ranked. It grows with both rows and bytes.
+    pub weight: u64,
+}
+
+/// A request for a page that has passed many deleted or expired rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadRowRead {
+    /// The partition. Its key is empty for an export.
+    pub partition: ShownPartition,
+    /// Whether the request has read across the partitions of the table.
+    pub is_export: bool,
+    /// Number of dead rows.
+    pub dead_rows: u64,
+    /// How long ago the request has passed them, in milliseconds.
+    pub age_ms: u64,
 }
 
 /// A key with many requests.

@@ -8,6 +8,8 @@ pub(crate) mod delays;
 pub(crate) mod hot_keys;
 pub(crate) mod large_sets;
 pub(crate) mod load;
+pub(crate) mod partitions;
+mod peaks;
 pub(crate) mod refills;
 pub(crate) mod slow_keys;
 pub(crate) mod stalls;
@@ -24,6 +26,7 @@ use self::delays::Delays;
 use self::hot_keys::HotKeys;
 use self::large_sets::LargeSets;
 use self::load::Load;
+use self::partitions::DeadRowReads;
 use self::refills::RefillMeter;
 use self::slow_keys::SlowKeys;
 use self::stalls::Stalls;
@@ -38,6 +41,7 @@ pub(crate) struct Observer {
     pub(crate) hot_keys: HotKeys,
     pub(crate) slow_keys: SlowKeys,
     pub(crate) large_sets: LargeSets,
+    pub(crate) dead_row_reads: DeadRowReads,
     pub(crate) load: Load,
     pub(crate) refills: RefillMeter,
     pub(crate) stalls: Stalls,
@@ -68,6 +72,7 @@ impl Observer {
             hot_keys: HotKeys::default(),
             slow_keys: SlowKeys::default(),
             large_sets: LargeSets::default(),
+            dead_row_reads: DeadRowReads::default(),
             load: Load::default(),
             refills: RefillMeter::default(),
             stalls: Stalls::default(),

@@ -503,7 +503,7 @@ pub enum StorageAnswer {
     /// The request was not carried out, because its `until` had passed.
     TooLate,
     /// Figures for status and metrics.
-    Figures(StoreFigures),
+    Figures(Box<StoreFigures>),
 }
 
 impl StorageRequest {

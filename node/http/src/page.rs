@@ -90,7 +90,9 @@ impl ClusterDocument {
         let overview = self.overview(gateway).await?;
         let mut document = Value::clone(&overview.document);
         if !requester.sees_all_keys() {
-            for list in ["hot_keys", "large_sets", "slow_keys"] {
+            for list in
+                ["hot_keys", "large_sets", "slow_keys", "large_partitions", "dead_row_reads"]
+            {
                 // Empty lists would say that there are no such keys.
                 document[list] = Value::Null;
             }

@@ -10,6 +10,7 @@ use quoit_certificates::roles::AccessRules;
 use quoit_core::event::ConnectionId;
 use quoit_core::operation::not_done;
 use quoit_protocol::Cause;
+use quoit_protocol::activity::CostlyPartitions;
 use quoit_protocol::facts::Label;
 use quoit_protocol::rights::{Need, Rights};
 use quoit_protocol::share::SHARE_IS_USED;
@@ -142,6 +143,11 @@ impl Callers {
             ClientResponse::Access(answer) if is_previous => answer.rules.quotas.clear(),
             ClientResponse::Status(status) => {
                 let sees_keys = caller.is_some_and(|it| it.rights.sees_all_keys());
+                if let Some(activity) =
+                    status.activity.as_mut().filter(|_| is_previous || !sees_keys)
+                {
+                    activity.partitions = CostlyPartitions::default();
+                }
                 if let Some(activity) = status.activity.as_mut().filter(|_| !sees_keys) {
                     activity.hot_keys.clear();
                     activity.large_sets.clear();
@@ -447,13 +453,15 @@ pub(crate) fn outcome(failure: &Failure) -> RequestOutcome {
 #[cfg(test)]
 mod tests {
     use quoit_certificates::bearer::NamedClient;
+    use quoit_protocol::activity::{Activity, LargePartition, ShownKey, ShownPartition};
     use quoit_protocol::members::{AcceptedRecord, Members};
+    use quoit_protocol::status::NodeStatus;
     use quoit_protocol::{Limits, RecordAnswer, Welcome};
     use quoit_ring::access::{Grant, Role};
     use quoit_ring::tracking::{FeedOptions, TrackingChange};
     use quoit_ring::{
         ClusterId, HybridTime, Member, NodeId, RingKey, Table, TableId, TableOptions, VnodeCount,
-        WallTime, assignment,
+        VnodeIndex, WallTime, assignment,
     };
 
     use super::*;
@@ -553,6 +561,57 @@ mod tests {
         let mut whole = record.clone();
         withhold_unknown(&mut whole);
         assert_eq!((whole.version(), whole.access().quotas.len()), (8, 0));
+    }
+
+    #[test]
+    fn only_clients_that_know_costly_partitions_and_may_see_keys_get_them() {
+        let key = ShownKey::new(TableId(1), VnodeIndex(0), b"private", b"");
+        let partition = ShownPartition { key, index: None };
+        let large = vec![LargePartition { partition, rows: 1, bytes: 1, weight: 1 }];
+        let partitions = CostlyPartitions { large, dead_row_reads: Vec::new() };
+        let activity = Some(Box::new(Activity { partitions, ..Activity::default() }));
+        let status = NodeStatus { activity, ..empty_status() };
+        for (role, version, expected) in
+            [(Role::ReadOnly, 9, 1), (Role::ReadOnly, 8, 0), (Role::Monitor, 9, 0)]
+        {
+            let (mut callers, connection) = (callers(), ConnectionId(1));
+            let grants = Some(vec![Grant { role, tables: Vec::new() }]);
+            let bearer = Arc::new(Bearer::Client(NamedClient { name: "shop".to_owned(), grants }));
+            callers.rights(connection, || Some((bearer, SocketAddr::from(([127, 0, 0, 1], 1)))));
+            callers.end(connection, 1, &welcome(version), &Metrics::new());
+            let mut answer = Box::new(status.clone()).into();
+            callers.adapt(connection, &mut answer);
+            let ClientResponse::Status(told) = answer else { panic!("{answer:?}") };
+            assert_eq!(
+                told.activity.unwrap().partitions.large.len(),
+                expected,
+                "{role:?}, {version}"
+            );
+        }
+    }
+
+    fn empty_status() -> NodeStatus {
+        NodeStatus {
+            node: NodeId(1),
+            state: String::new(),
+            problems: Vec::new(),
+            epoch: quoit_ring::Epoch(1),
+            boot_count: 1,
+            uptime_ms: 1,
+            version: String::new(),
+            members: Vec::new(),
+            tables: Vec::new(),
+            storage: Default::default(),
+            counters: Vec::new(),
+            incarnation: 1,
+            replica_vnodes: 0,
+            recovering_vnodes: 0,
+            hints: Vec::new(),
+            scrub: Default::default(),
+            repair: None,
+            activity: None,
+            jobs: Vec::new(),
+        }
     }
 
     #[test]

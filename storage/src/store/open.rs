@@ -67,6 +67,7 @@ pub fn open(
         unreadable: AtomicU64::new(0),
         damage: Mutex::new(None),
         read_errors: Mutex::default(),
+        partitions: Mutex::default(),
         flush_failure: Mutex::new(None),
         committed: AtomicU64::new(log.last_sequence().0),
         durable: AtomicU64::new(log.synced_sequence().0),

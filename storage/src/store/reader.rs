@@ -135,6 +135,8 @@ pub struct ReadErrors {
 pub struct StoreFigures {
     /// Numbers of keys and bytes, by table.
     pub tables: Vec<(TableId, TableFigures)>,
+    /// The largest partitions that are known, in no order. Each is a key without a sort key.
+    pub large_partitions: Vec<(StoredKey, super::PartitionSize)>,
     /// The tables' size on disk.
     pub size: EngineSize,
     /// Approximate size of the commit log on disk, with its spare segment.
@@ -382,8 +384,10 @@ impl Reader {
         let damage = lock(&self.shared.damage).clone();
         let read_errors = Box::new(lock(&self.shared.read_errors).clone());
         let flush_failure = lock(&self.shared.flush_failure).clone();
+        let large_partitions = lock(&self.shared.partitions).large();
         StoreFigures {
             tables,
+            large_partitions,
             size: self.engine.size(),
             log_bytes: self.shared.log_bytes.load(Ordering::Relaxed),
             memory_bytes: self.engine.memory_bytes(),

@@ -1,5 +1,5 @@
 //! The scrub: reads and verifies everything in steps of limited size. Finds damage before a client does, data that a
-//! cleanup has missed, out-of-line values without a set, and wrong derived entries.
+//! cleanup has missed, out-of-line values without a set, and wrong derived entries. It also counts the rows of large partitions.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,8 +8,9 @@ use bytes::Bytes;
 use quoit_ring::{Placement, TableId, VnodeIndex};
 
 use super::derived::{lacks_entries, seems_surplus};
+use super::partitions::Count;
 use super::reader::whole_bytes;
-use super::scan::{first_readable_leaf, scan_range};
+use super::scan::{delta_of, first_readable_leaf, scan_range};
 use super::{Reader, Unwanted, Writer, compare::Unknown, lock};
 use crate::codec;
 use crate::digest::{LEAVES, first_token, leaf_of};
@@ -108,6 +109,7 @@ impl Reader {
             }
             true
         });
+        let count = self.count_partitions(&step.from, &sets);
         sets.into_iter().for_each(|(key, stored)| self.scrub_set(key, stored, &mut found));
         derived.retain(|(at, value)| seems_surplus(&*self.engine, at, value));
         found.misderived.extend(derived.into_iter().map(|(at, _)| at));
@@ -123,9 +125,21 @@ impl Reader {
             found.damaged.extend(hidden.filter(|it| !it.is_derived() && !it.is_out_of_line()));
             found.until = (end < LEAVES).then(|| leaf_range(end).0);
         }
+        lock(&self.shared.partitions).on_scrubbed(count, found.until.as_ref());
         found.is_disturbed = (failed || !found.damaged.is_empty())
             && lock(&self.shared.read_errors).count > errors_before;
         found
+    }
+
+    /// Adds the sets of a step to the sizes of their partitions.
+    fn count_partitions(&self, from: &Bytes, sets: &[(StoredKey, Stored)]) -> Count {
+        let mut count = lock(&self.shared.partitions).resume(from);
+        for (key, stored) in sets.iter().filter(|(key, _)| key.has_sort_key()) {
+            if let Ok(set) = codec::decode(&stored.set) {
+                count.add(key, &delta_of(key, stored.standing, &set));
+            }
+        }
+        count
     }
 
     /// Verifies what belongs to an intact set: its derived entries and its out-of-line values.

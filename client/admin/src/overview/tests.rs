@@ -23,6 +23,7 @@ fn status(id: u64, per_second: u64, p99_us: u64, age_ms: u64) -> NodeStatus {
         hot_keys: vec![hot(b"a", per_second), hot(b"\xff", 1)],
         large_sets: vec![LargeSet { key: key(b"a"), siblings: id as u32, bytes: 9, age_ms }],
         exchanges: Vec::new(),
+        partitions: sample::partitions(1_000 * id),
         slow_keys: vec![SlowKey { key: key(b"a"), is_write: true, took_us: 10_000 * id, age_ms }],
         measured: Measured { operations: vec![operation], ..Measured::default() },
     };
@@ -100,4 +101,17 @@ fn a_node_has_its_name_and_host_also_while_it_does_not_answer() {
     let json = overview.json();
     let called = [0, 2].map(|at| ["name", "host"].map(|field| &json["nodes"][at][field]));
     assert_eq!(json!(called), json!([[null, null], ["quoit-2", "db3.example.com:7101"]]));
+}
+
+#[test]
+fn a_costly_partition_is_listed_once_with_its_worst_report() {
+    let json = overview().json();
+    let [large, reads] =
+        ["large_partitions", "dead_row_reads"].map(|it| json[it].as_array().unwrap());
+    assert_eq!(
+        (large.len(), &large[0]["key"], &large[0]["rows"]),
+        (1, &json!("bob"), &json!(2_000))
+    );
+    assert_eq!((reads.len(), &reads[0]["index"]), (1, &json!("by-day")));
+    assert_eq!((&reads[0]["table"], &reads[0]["dead_rows"]), (&json!("carts"), &json!(2_000)));
 }

@@ -1,7 +1,7 @@
 //! The tables of `quoit top`, for the terminal and for plain text.
 
 use quoit_admin::{ClusterOverview, bytes_text, count_text, uptime_text};
-use quoit_protocol::activity::{OperationActivity, ShownKey};
+use quoit_protocol::activity::{OperationActivity, ShownKey, ShownPartition};
 
 use crate::terminal::{shortened, text_width};
 
@@ -17,6 +17,8 @@ pub(super) enum Pane {
     LargeSets,
     SlowKeys,
     Repair,
+    LargePartitions,
+    DeadRows,
 }
 
 /// The content of a table. Each row has as many cells as there are headings.
@@ -46,13 +48,15 @@ pub(super) enum Rank {
 }
 
 impl Pane {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Nodes,
         Self::Operations,
         Self::HotKeys,
         Self::LargeSets,
         Self::SlowKeys,
         Self::Repair,
+        Self::LargePartitions,
+        Self::DeadRows,
     ];
 
     pub(super) fn title(self) -> &'static str {
@@ -63,13 +67,21 @@ impl Pane {
             Self::LargeSets => "sibling sets",
             Self::SlowKeys => "slow keys",
             Self::Repair => "repair",
+            Self::LargePartitions => "large partitions",
+            Self::DeadRows => "dead rows",
         }
     }
 
     /// Returns the text that replaces an empty table.
     pub(super) fn text_if_empty(self, overview: &ClusterOverview) -> &'static str {
         match self {
-            Self::HotKeys | Self::LargeSets | Self::SlowKeys if !overview.shows_keys() => {
+            Self::HotKeys
+            | Self::LargeSets
+            | Self::SlowKeys
+            | Self::LargePartitions
+            | Self::DeadRows
+                if !overview.shows_keys() =>
+            {
                 "this role may not see keys: that needs the role read-only for all tables"
             }
             Self::Nodes => "no node has answered",
@@ -78,6 +90,10 @@ impl Pane {
             Self::LargeSets => "no key with several values was requested in the last hour",
             Self::SlowKeys => "no request took 10 ms in the last minute",
             Self::Repair => "no hints wait, and no replicas are being compared",
+            Self::LargePartitions => "no partition is known to have 1,000 rows or 1 MB",
+            Self::DeadRows => {
+                "no read has passed 500 deleted or expired rows in the last ten minutes"
+            }
         }
     }
 
@@ -89,6 +105,8 @@ impl Pane {
             Self::LargeSets => large_sets(overview),
             Self::SlowKeys => slow_keys(overview),
             Self::Repair => repair(overview),
+            Self::LargePartitions => large_partitions(overview),
+            Self::DeadRows => dead_rows(overview),
         }
     }
 }
@@ -256,6 +274,50 @@ fn slow_keys(overview: &ClusterOverview) -> Rows {
         expendable: &[5, 4, 0],
         rows: rows.collect(),
     }
+}
+
+fn large_partitions(overview: &ClusterOverview) -> Rows {
+    let rows = overview.partitions.large.iter().map(|large| {
+        vec![
+            table_cell(overview, &large.partition),
+            Cell::text(key_text(&large.partition.key)),
+            Cell::count(large.rows),
+            Cell::bytes(large.bytes),
+            Cell::count(u64::from(large.partition.key.vnode.0)),
+        ]
+    });
+    Rows {
+        headings: &["TABLE", "LARGE PARTITION", "ROWS", "BYTES", "VNODE"],
+        numeric: &[2, 3, 4],
+        expendable: &[4, 0],
+        rows: rows.collect(),
+    }
+}
+
+fn dead_rows(overview: &ClusterOverview) -> Rows {
+    let rows = overview.partitions.dead_row_reads.iter().map(|read| {
+        let key = if read.is_export { "(all)".to_owned() } else { key_text(&read.partition.key) };
+        vec![
+            table_cell(overview, &read.partition),
+            Cell::text(key),
+            Cell::count(read.dead_rows),
+            Cell::shown(read.age_ms, format!("{} ago", uptime_text(read.age_ms))),
+        ]
+    });
+    Rows {
+        headings: &["TABLE", "PARTITION", "DEAD ROWS PASSED", "READ"],
+        numeric: &[2, 3],
+        expendable: &[3],
+        rows: rows.collect(),
+    }
+}
+
+fn table_cell(overview: &ClusterOverview, partition: &ShownPartition) -> Cell {
+    let table = overview.table_name(&partition.key);
+    Cell::text(match &partition.index {
+        Some(index) => format!("{table}, index {index}"),
+        None => table,
+    })
 }
 
 fn repair(overview: &ClusterOverview) -> Rows {

@@ -57,7 +57,13 @@ mod tests {
              \n\
              no request took 10 ms in the last minute\n\
              \n\
-             no hints wait, and no replicas are being compared\n"
+             no hints wait, and no replicas are being compared\n\
+             \n\
+             TABLE  LARGE PARTITION   ROWS    BYTES  VNODE\n\
+             carts  bob              4,000  3.0 MiB      1\n\
+             \n\
+             TABLE                PARTITION  DEAD ROWS PASSED    READ\n\
+             carts, index by-day  monday                4,000  5s ago\n"
         );
     }
 }

@@ -159,13 +159,15 @@ impl Screen {
         frame.render_widget(self.head(&overview), head);
         frame.render_widget(Paragraph::new(notices).wrap(Wrap { trim: false }), notice);
         self.draw_rates(frame, rates, &overview);
-        let titles = tab_titles(self.pane, tabs.width);
-        frame.render_widget(
-            Tabs::new(titles).select(self.pane).highlight_style(SELECTED_STYLE),
-            tabs,
-        );
+        let mut first = 0;
+        for (titles, line) in tab_lines(self.pane, tabs.width).into_iter().zip(tabs.rows()) {
+            let selected = self.pane.checked_sub(first).filter(|at| *at < titles.len());
+            first += titles.len();
+            let tabs = Tabs::new(titles).select(selected).highlight_style(SELECTED_STYLE);
+            frame.render_widget(tabs, line);
+        }
         self.draw_panes(frame, table, &overview);
-        let words = "1-6 Tab  pane   s  sort   r  reverse   p  pause   q  quit";
+        let words = "1-8 Tab  pane   s  sort   r  reverse   p  pause   q  quit";
         frame.render_widget(Line::from(words).dim(), keys);
         self.overview = Some(overview);
     }
@@ -270,21 +272,25 @@ fn pane_areas(area: Rect) -> Vec<Rect> {
     rows.iter().flat_map(|row| cells.split(*row).to_vec()).take(count).collect()
 }
 
-/// Returns the titles of the panes. On a narrow terminal, only the selected one has its name.
-fn tab_titles(selected: usize, width: u16) -> Vec<String> {
+/// Returns the titles of the panes, in one line or in two. On a narrow terminal, only the selected one has its name.
+fn tab_lines(selected: usize, width: u16) -> Vec<Vec<String>> {
     let titles: Vec<String> = Pane::ALL
         .iter()
         .enumerate()
         .map(|(at, pane)| format!("{} {}", at + 1, pane.title()))
         .collect();
     // Each title has a blank on both sides, and a line between it and the next one.
-    let taken = titles.iter().map(|title| text_width(title) + 3).sum::<usize>() - 1;
-    if taken <= usize::from(width) {
-        return titles;
+    let fits = |line: &[String]| {
+        line.iter().map(|title| text_width(title) + 3).sum::<usize>() - 1 <= usize::from(width)
+    };
+    for length in [titles.len(), titles.len().div_ceil(2)] {
+        if titles.chunks(length).all(fits) {
+            return titles.chunks(length).map(<[String]>::to_vec).collect();
+        }
     }
     let short =
         |(at, title): (usize, String)| if at == selected { title } else { (at + 1).to_string() };
-    titles.into_iter().enumerate().map(short).collect()
+    vec![titles.into_iter().enumerate().map(short).collect()]
 }
 
 /// Returns the problems in red, each with its advice below, and then the changes of members. Texts that are wider than
@@ -402,8 +408,8 @@ mod tests {
         let (heading, node) = ("NODE  STATE    OPS/S  GET P99", "n1    serving  1,230  1.25 ms");
         assert!(text.contains(heading) && text.contains(node), "{text}");
         assert!(text.contains("80.0 MiB  3.0 MiB") && !text.contains("ZONE"), "{text}");
-        assert!(text.contains("6 repair"), "{text}");
-        let text = drawn_on(&mut screen, 60, 24);
+        assert!(text.contains("6 repair") && text.contains("8 dead rows"), "{text}");
+        let text = drawn_on(&mut screen, 55, 24);
         assert!(text.contains("1 nodes") && !text.contains("repair"), "{text}");
         assert!(text.contains("300 us  1.25 ms"), "{text}");
     }

@@ -90,6 +90,8 @@ pub(crate) struct ScanOperation {
     stretch_rows: u32,
     /// `Some` if the current round asks for runs of dead rows, and not for pages.
     passing: Option<Passing>,
+    /// Number of deleted and expired rows that the scan has passed. Only operators see it.
+    dead_rows: u64,
     /// After this time the client gets its answer, even without an item. It can then go on with a new deadline.
     stretches_end: Instant,
     /// The row and the replica of each write-back; `None` once the replica has answered. The slot of the request is the
@@ -146,6 +148,7 @@ impl ScanOperation {
             stretch_began: 0,
             stretch_rows: parts.limit,
             passing: None,
+            dead_rows: 0,
             stretches_end: now.plus_ms(parts.deadline.ms_since(now) / 2),
             parts,
             wake_at,
@@ -326,6 +329,7 @@ impl ScanOperation {
                 return self.give_up(turn);
             }
         };
+        self.count_dead_rows(merged.iter().filter(|(row, _)| !row.set.is_live(at)).count(), turn);
         if let Some((at, _)) = self.parts.past {
             turn.reply(self.parts.origin, self.past_page(&merged, after, at).into());
             return Progress::Done;

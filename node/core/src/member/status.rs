@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use quoit_protocol::activity::Activity;
+use quoit_protocol::activity::{Activity, CostlyPartitions};
 use quoit_protocol::delays::DELAY_ENTRY_END;
 use quoit_protocol::feed::{LAG_ENTRY_END, SWEEP_ENTRY_END};
 use quoit_protocol::status::{
@@ -95,6 +95,8 @@ fn add_one(all: &mut NodeStatus, one: NodeStatus) {
         all.hot_keys.extend(one.hot_keys);
         all.large_sets.extend(one.large_sets);
         all.slow_keys.extend(one.slow_keys);
+        all.partitions.large.extend(one.partitions.large);
+        all.partitions.dead_row_reads.extend(one.partitions.dead_row_reads);
         join(&mut all.exchanges, one.exchanges, |it| it.peer, add_exchange);
     }
 }
@@ -172,4 +174,9 @@ fn keep_most_conspicuous(activity: &mut Activity) {
     activity.large_sets.truncate(KEYS_MAX);
     activity.slow_keys.sort_by_key(|it| Reverse(it.took_us));
     activity.slow_keys.truncate(KEYS_MAX);
+    let CostlyPartitions { large, dead_row_reads } = &mut activity.partitions;
+    large.sort_by_key(|it| Reverse(it.weight));
+    large.truncate(KEYS_MAX);
+    dead_row_reads.sort_by_key(|it| Reverse(it.dead_rows));
+    dead_row_reads.truncate(KEYS_MAX);
 }

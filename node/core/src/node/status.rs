@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use quoit_protocol::AskRepair;
-use quoit_protocol::activity::{Activity, Measured};
+use quoit_protocol::activity::{Activity, CostlyPartitions, Measured};
 use quoit_protocol::change::DOUBTS_EXPIRIES;
 use quoit_protocol::feed::lag_entry;
 use quoit_protocol::status::{
@@ -12,12 +12,13 @@ use quoit_protocol::status::{
     StorageStatus, TableStatus, VnodeRepair,
 };
 use quoit_ring::{NodeId, Placement, Table, VnodeIndex};
-use quoit_storage::layout::HintKind;
-use quoit_storage::store::StoreFigures;
+use quoit_storage::layout::{HintKind, StoredKey};
+use quoit_storage::store::{PartitionSize, StoreFigures};
 
 use super::NodeCore;
 use crate::admission::is_hidden;
 use crate::messages::handshake::Twin;
+use crate::observer::partitions;
 use crate::repair::hints::HintQueue;
 use crate::time::Now;
 
@@ -195,13 +196,12 @@ impl NodeCore {
     }
 
     /// The node's present activity; `None` without a cluster record. The driver fills in [`Activity::measured`],
-    /// which the core does not know.
-    pub fn activity(&mut self, now: Now) -> Option<Activity> {
-        let vnodes = self.record()?.vnodes;
+    /// which the core does not know. `large` is [`StoreFigures::large_partitions`].
+    pub fn activity(&mut self, large: &[(StoredKey, PartitionSize)], now: Now) -> Option<Activity> {
         let exchanges = self.exchange_statuses();
-        if let Some(record) = self.cluster.consensus.current() {
-            self.observer.load.forget_dropped(record);
-        }
+        let record = self.cluster.consensus.current()?;
+        let vnodes = record.vnodes;
+        self.observer.load.forget_dropped(record);
         // Only requests of clients make keys hot, and a key of a hidden table has one value. But reads of jobs can be slow.
         let mut slow_keys = self.observer.slow_keys.slowest(vnodes, now.instant);
         slow_keys.retain(|slow| !is_hidden(slow.key.table, &self.cluster));
@@ -211,7 +211,16 @@ impl NodeCore {
             exchanges,
             slow_keys,
             measured: Measured::default(),
+            partitions: CostlyPartitions {
+                large: partitions::largest(large, self.cluster.own(), record),
+                dead_row_reads: self.observer.dead_row_reads.worst(record, now.instant),
+            },
         })
+    }
+
+    /// Whether [`NodeCore::activity`] would report the partition of this key, if it is large.
+    pub fn reports_partition(&self, key: &StoredKey) -> bool {
+        self.record().is_some_and(|it| partitions::is_reported(key, self.cluster.own(), it))
     }
 
     fn hint_statuses(&self, now: Now) -> Vec<HintStatus> {

@@ -330,8 +330,9 @@ impl NodeCore {
                     self.on_part_lost(distrusted, now, effects);
                 }
             }
-            (CoreTask::Figures { asker, more }, StorageAnswer::Figures(figures)) => {
-                let mut status = self.status(figures, now);
+            (CoreTask::Figures { asker, more }, StorageAnswer::Figures(mut figures)) => {
+                let large = std::mem::take(&mut figures.large_partitions);
+                let mut status = self.status(*figures, now);
                 match more {
                     StatusDetail::Nothing => {}
                     StatusDetail::Repair(what) => {
@@ -341,7 +342,7 @@ impl NodeCore {
                         self.run_exchanges(what, now);
                     }
                     StatusDetail::Activity => {
-                        status.activity = self.activity(now).map(Box::new);
+                        status.activity = self.activity(&large, now).map(Box::new);
                         status.counters.extend(self.observer.load.named());
                     }
                 }

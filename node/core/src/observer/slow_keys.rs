@@ -5,10 +5,9 @@ use quoit_ring::VnodeCount;
 use quoit_storage::layout::StoredKey;
 
 use crate::observer::hot_keys::shown;
+use crate::observer::peaks::{Peak, Peaks};
 use crate::time::Instant;
 
-/// Maximum number of keys that are kept and reported.
-const KEPT_MAX: usize = 10;
 /// Minimum duration in microseconds of a request that counts as slow.
 const SLOW_US_MIN: u64 = 10_000;
 /// How long a slow request is reported.
@@ -16,53 +15,26 @@ const AGE_MS_MAX: u64 = 60 * 1_000;
 
 /// The slowest recent requests, at most one read and one write of each key.
 #[derive(Debug, Default)]
-pub(crate) struct SlowKeys {
-    kept: Vec<Kept>,
-}
-
-#[derive(Debug)]
-struct Kept {
-    key: StoredKey,
-    is_write: bool,
-    took_us: u64,
-    ended: Instant,
-}
+pub(crate) struct SlowKeys(Peaks<AGE_MS_MAX>);
 
 impl SlowKeys {
     /// Notes that a request that arrived at `began` is answered.
     pub(crate) fn note(&mut self, key: &StoredKey, is_write: bool, began: Instant, now: Instant) {
         let took_us = now.0.saturating_sub(began.0);
-        if took_us < SLOW_US_MIN {
-            return;
+        if took_us >= SLOW_US_MIN {
+            self.0.note(Peak { key: key.clone(), kind: is_write, value: took_us, at: now });
         }
-        self.kept.retain(|kept| now.ms_since(kept.ended) < AGE_MS_MAX);
-        match self.kept.iter().position(|kept| kept.key == *key && kept.is_write == is_write) {
-            Some(at) if self.kept[at].took_us > took_us => return,
-            Some(at) => drop(self.kept.swap_remove(at)),
-            None if self.kept.len() < KEPT_MAX => {}
-            None => {
-                let quickest = self.kept.iter().enumerate().min_by_key(|(_, kept)| kept.took_us);
-                let (at, quickest) = quickest.expect("it is full");
-                if quickest.took_us >= took_us {
-                    return;
-                }
-                self.kept.swap_remove(at);
-            }
-        }
-        self.kept.push(Kept { key: key.clone(), is_write, took_us, ended: now });
     }
 
     /// The slowest requests, the slowest first.
     pub(crate) fn slowest(&mut self, vnodes: VnodeCount, now: Instant) -> Vec<SlowKey> {
-        self.kept.retain(|kept| now.ms_since(kept.ended) < AGE_MS_MAX);
-        self.kept.sort_by_key(|kept| std::cmp::Reverse(kept.took_us));
-        let slow_key = |kept: &Kept| SlowKey {
-            key: shown(&kept.key, vnodes),
-            is_write: kept.is_write,
-            took_us: kept.took_us,
-            age_ms: now.ms_since(kept.ended),
+        let slow_key = |peak: &Peak| SlowKey {
+            key: shown(&peak.key, vnodes),
+            is_write: peak.kind,
+            took_us: peak.value,
+            age_ms: now.ms_since(peak.at),
         };
-        self.kept.iter().map(slow_key).collect()
+        self.0.greatest(now).iter().map(slow_key).collect()
     }
 }
 
@@ -82,7 +54,7 @@ mod tests {
             slow.note(&key(name), false, Instant(ended.0 - took_ms * 1_000), ended);
         };
         note(&mut slow, 0, 9);
-        assert!(slow.kept.is_empty());
+        assert!(slow.slowest(vnodes, ended).is_empty());
         for name in 0..30 {
             note(&mut slow, name, 10 + name);
             note(&mut slow, name, 10);

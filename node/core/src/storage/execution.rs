@@ -111,7 +111,7 @@ impl StorageRequest {
             Self::EmptyVnodes { table, placement, vnodes } => {
                 StorageAnswer::EmptyVnodes(reader.empty_vnodes(table, placement, vnodes))
             }
-            Self::Figures => StorageAnswer::Figures(reader.figures()),
+            Self::Figures => StorageAnswer::Figures(Box::new(reader.figures())),
             Self::Durable => {
                 let lost =
                     reader.take_loss().map(|distrusted| (distrusted, reader.lease_at_loss()));

@@ -213,7 +213,7 @@ function shortList(nodes) {
 function showKeys(overview) {
   // The node leaves the lists out, because they have keys of any table.
   if (overview.hot_keys === null) {
-    for (const id of ["hot-keys", "slow-keys", "large-sets"]) fill(id, element("p", "quiet", "This role may not see keys. That needs the role read-only for all tables."));
+    for (const id of ["hot-keys", "slow-keys", "large-sets", "large-partitions", "dead-rows"]) fill(id, element("p", "quiet", "This role may not see keys. That needs the role read-only for all tables."));
     return;
   }
   const name = (row) => {
@@ -252,6 +252,32 @@ function showKeys(overview) {
     ),
   );
   showSlowKeys(overview, name);
+  showPartitions(overview, name);
+}
+
+function showPartitions(overview, name) {
+  // The table has no item under the key of an index.
+  const partition = (row) => (row.is_export ? "(all)" : row.index === null ? name(row) : element("span", "key", key(row)));
+  const place = [
+    ["Partition", "wide-cell", partition],
+    ["Table", "short-cell", (row) => element("span", "", address.tableLink(row.table), row.index === null ? "" : `, index ${row.index}`)],
+  ];
+  fill(
+    "large-partitions",
+    table(
+      [...place, ["Rows", "number", (row) => count(row.rows)], ["Bytes", "number", (row) => bytes(row.bytes)]],
+      overview.large_partitions.slice(0, 10),
+      "No partition is known to have 1,000 rows or 1 MB.",
+    ),
+  );
+  fill(
+    "dead-rows",
+    table(
+      [...place, ["Dead rows", "number", (row) => count(row.dead_rows)], ["Read", "number optional", (row) => `${age(row.age_ms)} ago`]],
+      overview.dead_row_reads.slice(0, 10),
+      "No read has passed 500 deleted or expired rows.",
+    ),
+  );
 }
 
 function showSlowKeys(overview, name) {

@@ -56,6 +56,7 @@ impl EventLoop {
         if self.core.stop_reason().is_none() {
             self.follow_repair(now);
         }
+        self.storage.reader().retain_large_partitions(|key| self.core.reports_partition(key));
         let held = self.storage.reader().figures();
         self.observe_space(held.size.disk_bytes, now);
         if !self.shard.is_first() {
@@ -117,7 +118,7 @@ impl EventLoop {
         }
         let table_bytes = held.size.disk_bytes;
         let mut status = self.core.status(held, now);
-        status.activity = self.core.activity(now).map(Box::new);
+        status.activity = self.core.activity(&[], now).map(Box::new);
         Observation {
             loads: vec![ShardLoad { requests: answered_requests(&status), busy: self.busy }],
             status,

@@ -191,7 +191,9 @@ async fn the_role_monitor_sees_the_nodes_and_no_key() {
     let top = |form| succeeds(up.quoit().arg("--client").arg(&directory).args(["top", form]));
     for shown in [page, top("--json")] {
         assert!(shown.contains("serving") && !shown.contains("private"), "{shown}");
-        assert!(shown.replace(' ', "").contains(r#""hot_keys":null"#), "{shown}");
+        for list in ["hot_keys", "large_partitions", "dead_row_reads"] {
+            assert!(shown.replace(' ', "").contains(&format!(r#""{list}":null"#)), "{shown}");
+        }
     }
     let text = top("--once");
     assert!(text.contains("may not see keys") && !text.contains("no hot keys"), "{text}");

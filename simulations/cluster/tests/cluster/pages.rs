@@ -1,5 +1,6 @@
 //! Scans and exports: pages merged from replicas that differ.
 
+mod costly_partitions;
 mod dead_rows;
 mod directions;
 

@@ -11,7 +11,7 @@ use crate::layout::StoredKey;
 use crate::store::batch::BatchEntry;
 use crate::store::held::Held;
 use crate::store::record::{DigestChange, KeyRecord, value_record};
-use crate::store::{Mutation, MutationOutcome, Writer};
+use crate::store::{Mutation, MutationOutcome, Writer, lock};
 use crate::stored::{Era, Standing};
 use crate::version::OutOfLineValue;
 
@@ -93,6 +93,9 @@ impl Writer {
         let outdated = self.put_new_entries(&key, before, &set, flag);
         let is_marked = before.is_marked && !completes;
         let mut delta = digest::delta(&key, &before.set, &set);
+        if key.has_sort_key() && !key.is_for_others() {
+            lock(&self.shared.partitions).on_written(&key, &delta);
+        }
         // The mark is a part of the digest, so anti-entropy finds an incomplete key even if its pairs equal those of
         // the peer.
         if is_marked != before.counts_mark {

@@ -66,6 +66,16 @@ impl ScanOperation {
         })
     }
 
+    /// Tells the observer of further dead rows that the scan has passed.
+    pub(super) fn count_dead_rows(&mut self, count: usize, turn: &mut Turn<'_>) {
+        self.dead_rows += count as u64;
+        let (range, now) = ((&self.parts.from, self.parts.to.as_ref()), turn.instant());
+        if let Some(record) = turn.cluster.consensus.current() {
+            let table = self.parts.routing.table;
+            turn.observer.dead_row_reads.note(table, range, self.dead_rows, record, now);
+        }
+    }
+
     /// A replica has sent its run. For the tally, that is like an empty page.
     pub(super) fn on_run(
         &mut self,
@@ -96,6 +106,7 @@ impl ScanOperation {
                 Some(passing).filter(|it| it.rows_max >= ROWS_MIN && self.may_stretch(turn));
             return self.begin_stretch(turn);
         }
+        self.count_dead_rows(fewest as usize, turn);
         // Runs may end with different rows that do not count.
         let ends: Option<Vec<_>> = runs.into_iter().map(|(_, run)| run.last).collect();
         let direction = self.parts.direction;

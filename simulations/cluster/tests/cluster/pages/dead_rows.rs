@@ -8,7 +8,7 @@ use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
 use crate::world::{Put, World, delete, node, options, put};
 
-fn write_items(
+pub(super) fn write_items(
     world: &mut World,
     at: NodeId,
     table: TableId,
