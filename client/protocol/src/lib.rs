@@ -38,6 +38,7 @@ mod table_change;
 pub mod trace;
 pub mod transaction;
 mod version;
+pub mod vigil;
 mod write;
 
 pub use backoff::Backoff;

@@ -2,57 +2,40 @@
 //!
 //! A node that owes answers and says nothing may only be waiting, for a disk or an intent. So it is asked for its time, which it tells at
 //! once. If it does not, and no packet of it arrives either, the node is **unresponsive**, and operations leave it as if the connection
-//! were lost.
-//!
-//! Looks are counted in place of time, so that a client that was paused itself does not blame the nodes.
+//! were lost. [`quoit_protocol::vigil`] has the times.
 
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
+use quoit_protocol::vigil::{LOOK_MS, QUIET_MS, RoundTrip};
 use quoit_ring::NodeId;
 
 use crate::peer::Peer;
 use crate::session::Timer;
 use crate::{Effect, Instant, LinkId, OperationId, Session};
 
-/// Interval of the looks at the nodes that owe answers.
-const LOOK_US: u64 = 25_000;
-/// Time without a response after which a node is asked for its time, beside the usual round trip.
-const QUIET_US: u64 = 50_000;
-/// How long that answer may take, beside twice the usual round trip.
-const ECHO_US: u64 = 100_000;
 /// How much longer an operation waits if it cannot be repeated, or if that is costly.
-const LAST_CHANCE_US: u64 = 700_000;
-/// Maximum of the usual round trip.
-const ROUND_TRIP_US_MAX: u64 = 500_000;
+const LAST_CHANCE_MS: u64 = 700;
 
 /// What a session knows about the signs of life of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Vigil {
     /// For how long the node has owed answers and sent none, counted in whole looks.
-    quiet_us: u64,
+    quiet_ms: u64,
     /// The part of that time in which a question for the time was open, and no packet has arrived.
-    probed_us: u64,
+    probed_ms: u64,
     /// When the hello or the last question for the time was sent.
     pub(crate) asked_at: Instant,
-    /// The round trips of the last two such requests. The shorter one counts, so one pause changes nothing.
-    round_trips_us: Option<[u64; 2]>,
+    round_trip: RoundTrip,
     pub(crate) is_unresponsive: bool,
 }
 
 impl Vigil {
     pub(crate) fn on_response(&mut self) {
-        (self.quiet_us, self.probed_us, self.is_unresponsive) = (0, 0, false);
+        (self.quiet_ms, self.probed_ms, self.is_unresponsive) = (0, 0, false);
     }
 
     /// The request of [`Vigil::asked_at`] is answered.
     pub(crate) fn on_echo(&mut self, now: Instant) {
-        let took_us = now.since_us(self.asked_at).min(ROUND_TRIP_US_MAX);
-        self.round_trips_us =
-            Some([self.round_trips_us.map_or(took_us, |[_, last]| last), took_us]);
-    }
-
-    /// The usual round trip, in whole looks.
-    fn round_trip_us(&self) -> u64 {
-        self.round_trips_us.map_or(0, |[one, two]| one.min(two) / LOOK_US * LOOK_US)
+        self.round_trip.note(now.since_us(self.asked_at) / 1_000);
     }
 }
 
@@ -66,14 +49,14 @@ impl Session {
 
     pub(crate) fn on_heard(&mut self, link: LinkId) {
         if let Some(peer) = self.peers.of_link(link).and_then(|id| self.peers.get_mut(id)) {
-            peer.vigil.probed_us = 0;
+            peer.vigil.probed_ms = 0;
         }
     }
 
     /// A node owes an answer.
     pub(crate) fn keep_vigil(&mut self, now: Instant) {
         if !std::mem::replace(&mut self.is_vigilant, true) {
-            self.timers.insert((now.plus_us(LOOK_US), Timer::Vigil));
+            self.timers.insert((now.plus_us(LOOK_MS * 1_000), Timer::Vigil));
         }
     }
 
@@ -88,19 +71,17 @@ impl Session {
             let Some(Peer { vigil, time_request, .. }) = self.peers.node_mut(node) else {
                 continue;
             };
-            vigil.quiet_us += LOOK_US;
+            vigil.quiet_ms += LOOK_MS;
             if time_request.is_none() {
-                if vigil.quiet_us >= QUIET_US + vigil.round_trip_us() {
+                if vigil.quiet_ms >= QUIET_MS + vigil.round_trip.usual_ms() {
                     self.ask_time(now, node, effects);
                 }
                 continue;
             }
-            vigil.probed_us += LOOK_US;
-            if let Some(overdue_us) =
-                vigil.probed_us.checked_sub(ECHO_US + 2 * vigil.round_trip_us())
-            {
+            vigil.probed_ms += LOOK_MS;
+            if let Some(overdue_ms) = vigil.probed_ms.checked_sub(vigil.round_trip.patience_ms()) {
                 vigil.is_unresponsive = true;
-                self.leave_unresponsive(now, node, overdue_us >= LAST_CHANCE_US, effects);
+                self.leave_unresponsive(now, node, overdue_ms >= LAST_CHANCE_MS, effects);
             }
         }
     }

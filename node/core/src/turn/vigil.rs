@@ -2,24 +2,15 @@
 //!
 //! A peer that says nothing may only be waiting, for a disk or an intent. So it gets a probe, which it answers at once. If the answer does not
 //! come, the peer is **silent**, and the requests go on without it. A wrong verdict costs rounds, and makes no result wrong.
-//!
-//! Looks are counted in place of time, so that a node that was paused itself does not blame its peers.
+//! [`quoit_protocol::vigil`] has the times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quoit_protocol::vigil::{LOOK_MS, QUIET_MS, RoundTrip};
 use quoit_ring::NodeId;
 
 use crate::cluster::Cluster;
 use crate::time::Instant;
-
-/// Interval of the looks at the awaited peers.
-const LOOK_MS: u64 = 25;
-/// Time without a message after which a peer gets a probe.
-const QUIET_MS: u64 = 50;
-/// How long the answer to a probe may take, beside twice the time that the peer usually needs.
-const ECHO_MS: u64 = 100;
-/// Maximum of that usual time.
-const USUAL_MS_MAX: u64 = 500;
 
 /// The peers for which requests wait.
 #[derive(Debug, Default)]
@@ -28,8 +19,7 @@ pub(crate) struct Vigil {
     pub(crate) look_at: Option<Instant>,
     /// For how long each awaited peer has sent nothing, counted in whole looks.
     quiet_ms: BTreeMap<NodeId, u64>,
-    /// The round trips of each peer's last two probes. The shorter one counts, so one pause changes nothing.
-    round_trips_ms: BTreeMap<NodeId, [u64; 2]>,
+    round_trips: BTreeMap<NodeId, RoundTrip>,
 }
 
 /// The result of a look.
@@ -50,20 +40,18 @@ impl Vigil {
     }
 
     pub(crate) fn on_echo(&mut self, from: NodeId, round_trip_ms: u64) {
-        let round_trip_ms = round_trip_ms.min(USUAL_MS_MAX);
-        let last = self.round_trips_ms.entry(from).or_insert([round_trip_ms; 2]);
-        *last = [last[1], round_trip_ms];
+        self.round_trips.entry(from).or_default().note(round_trip_ms);
     }
 
     /// The usual round trip to the most distant peer.
     pub(crate) fn longest_round_trip_ms(&self) -> u64 {
-        self.round_trips_ms.values().map(|[one, two]| *one.min(two)).max().unwrap_or(0)
+        self.round_trips.values().map(|it| it.usual_ms()).max().unwrap_or(0)
     }
 
     /// How long a peer may leave a request unanswered before it counts as silent.
     pub(crate) fn patience_ms(&self, node: NodeId, cluster: &Cluster) -> u64 {
-        let usual_ms = self.round_trips_ms.get(&node).map_or(0, |[one, two]| *one.min(two));
-        if cluster.is_far(node) { cluster.config.far_patience_ms } else { ECHO_MS + 2 * usual_ms }
+        let round_trip = self.round_trips.get(&node).copied().unwrap_or_default();
+        if cluster.is_far(node) { cluster.config.far_patience_ms } else { round_trip.patience_ms() }
     }
 
     /// Call this at [`Vigil::look_at`], with the peers for which requests wait.

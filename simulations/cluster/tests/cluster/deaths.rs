@@ -4,8 +4,8 @@ use quoit_ring::{ConflictPolicy, TableId};
 
 use crate::transactions::Bank;
 use crate::world::{
-    Callers, Outcomes, World, addition_of, get_of, named, node, options, plain_put_of,
-    transaction_of,
+    Callers, Outcomes, WEST_AND_EAST, World, addition_of, get_of, named, node, options,
+    plain_put_of, transaction_of,
 };
 
 /// What 30 callers see, at about 500 operations a second, while one node of three is silent.
@@ -78,4 +78,26 @@ fn nodes_that_are_merely_far_apart_are_not_taken_for_dead() {
     caller.run_ms(&mut world, 30_000);
     let seen = caller.finish(&mut world);
     assert!(seen.last_error.is_none() && seen.done >= 15, "{seen:?}");
+}
+
+#[test]
+fn with_two_datacenters_neither_distance_nor_a_pause_fails_a_request() {
+    for paused in [3, 6] {
+        let mut world = World::placed(1, &WEST_AND_EAST, 8, |_| {});
+        (4..=6).for_each(|id| world.move_away(node(id), 35_000));
+        let (mut world, table) = world.and_table(options(ConflictPolicy::Register));
+        world.start_sessions();
+        let mut callers = Callers::new(12, 50, move |number| {
+            let make = if number % 2 == 0 { plain_put_of } else { addition_of };
+            make(table, &format!("key {number}"))
+        });
+        callers.run_ms(&mut world, 1_000);
+        let usual = callers.finish(&mut world);
+        world.pause(node(paused), 10_000);
+        callers.run_ms(&mut world, 2_000);
+        let seen = callers.finish(&mut world);
+        assert!(usual.last_error.is_none() && seen.last_error.is_none(), "{usual:?}, {seen:?}");
+        // A node in the other datacenter may forward a change to the paused one, and waits a second for such a distant peer.
+        assert!(seen.slowest_ms <= usual.slowest_ms + 1_300, "node {paused}: {usual:?}, {seen:?}");
+    }
 }
