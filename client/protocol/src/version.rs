@@ -18,10 +18,11 @@ pub const PROTOCOL_VERSION_MIN: u16 = quoit_ring::PREVIOUS_VERSION;
 pub const ALPN_CLIENT: &[u8] = b"quoit-client";
 
 impl ClientRequest {
-    /// The oldest client protocol that has the request. An older node would close the connection.
+    /// The oldest client protocol that has the request. An older node would close the connection, or not keep its rules.
     pub fn version_min(&self) -> u16 {
         let is_new = match self {
             Self::AskKeptTables(_) | Self::AskTable(_) => true,
+            Self::ChangeKey(it) => it.id.blind_ms().is_some(),
             Self::AskAccess(it) => {
                 matches!(&it.action, AccessAction::Change(it) if it.has_quotas())
             }

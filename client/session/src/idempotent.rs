@@ -5,8 +5,8 @@
 //! look for repetitions, so all of these must have later ballots. They carry a time after its window. They also wait until the window
 //! has passed: otherwise they would drive hybrid time ever further ahead of the clocks.
 
+use quoit_protocol::ClientRequest;
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
-use quoit_protocol::{ClientRequest, PROTOCOL_VERSION};
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 
 use crate::pending::{Pending, Phase};
@@ -37,19 +37,24 @@ impl Session {
             return;
         };
         let reform = if write.write_id.is_some() { Reform::Idempotent } else { Reform::Plain };
-        // A change may need a second attempt, after a conflict. Nodes of the previous release ask for promises for each one.
-        let has_older = || self.peers.nodes.values().any(|it| it.is_older_than(PROTOCOL_VERSION));
-        if reform == Reform::Plain
-            && (pending.operation.retry.attempts_max == Some(1) || has_older())
-        {
-            return;
-        }
         let action = match &write.value {
             Some(value) => KeyAction::put_expiring(value.clone(), write.stated_expiry()),
             None => KeyAction::Delete,
         };
-        let change = ChangeKey::new(table.id, write.key.clone(), KeyCondition::Any, action, None);
-        (pending.operation.request.message, pending.reform) = (change.into(), Some(reform));
+        let mut change =
+            ChangeKey::new(table.id, write.key.clone(), KeyCondition::Any, action, None);
+        if reform == Reform::Plain {
+            // Each attempt fills in its own id. The mark tells which nodes can take the change.
+            change.id = ChangeId::blind(change.id.write, change.id.begun, 0);
+        }
+        let change = ClientRequest::from(change);
+        // A plain write stays as it is if a node does not know the change, or if no second attempt could follow a conflict.
+        let connected = self.peers.nodes.values().filter(|it| it.up().is_some());
+        let is_known = || connected.map(|it| it.version).min() >= Some(change.version_min());
+        let may_repeat = pending.operation.retry.attempts_max != Some(1);
+        if reform == Reform::Idempotent || (may_repeat && is_known()) {
+            (pending.operation.request.message, pending.reform) = (change, Some(reform));
+        }
     }
 
     /// The window for the first attempt of a plain write.

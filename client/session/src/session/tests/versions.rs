@@ -105,3 +105,17 @@ fn a_plain_write_gets_an_id_only_among_new_nodes_and_if_it_may_be_repeated() {
         assert_eq!(matches!(sent.message, ClientRequest::ChangeKey(_)), has_id, "{sent:?}");
     }
 }
+
+#[test]
+fn a_plain_write_is_not_repeated_at_an_older_node_that_connects_later() {
+    let mut world = World::new();
+    world.tick();
+    open_with(&mut world, 1, PROTOCOL_VERSION);
+    world.session.time_observed_at = world.now;
+    let (id, first) = world.send(super::vigil::plain_write(REGISTERS));
+    assert!(matches!(first.message, ClientRequest::ChangeKey(_)), "{first:?}");
+    open_with(&mut world, 2, PROTOCOL_VERSION_MIN);
+    world.now = world.now.plus_us(SECOND / 2);
+    let outcome = ended(world.lose(LinkId(1)), id);
+    assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
+}
