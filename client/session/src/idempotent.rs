@@ -5,8 +5,8 @@
 //! look for repetitions, so all of these must have later ballots. They carry a time after its window. They also wait until the window
 //! has passed: otherwise they would drive hybrid time ever further ahead of the clocks.
 
-use quoit_protocol::ClientRequest;
 use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
+use quoit_protocol::{ClientRequest, FailureCode};
 use quoit_ring::{ClusterRecord, ConflictPolicy, HybridTime};
 
 use crate::pending::{Pending, Phase};
@@ -57,10 +57,13 @@ impl Session {
         }
     }
 
-    /// The window for the first attempt of a plain write.
-    pub(crate) fn blind_ms(&self) -> u16 {
-        let twice_ms = u16::try_from(2 * self.plain_write_us / 1_000).unwrap_or(u16::MAX);
-        twice_ms.clamp(BLIND_MS_MIN, BLIND_MS_MAX)
+    /// The window for a new id of a plain write. After a conflict, which shows that the last window was missed, it is twice as long.
+    pub(crate) fn blind_ms(&self, id: OperationId) -> u16 {
+        let pending = &self.operations[&id];
+        let is_missed = pending.failure.as_ref().is_some_and(|it| it.code == FailureCode::Conflict);
+        let missed_ms = pending.change_id.filter(|_| is_missed).and_then(ChangeId::blind_ms);
+        let usual_ms = u16::try_from(self.plain_write_us / 1_000).unwrap_or(u16::MAX);
+        usual_ms.max(missed_ms.unwrap_or(0)).saturating_mul(2).clamp(BLIND_MS_MIN, BLIND_MS_MAX)
     }
 
     /// Notes how long the last attempt of an operation has taken that is done.

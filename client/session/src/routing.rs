@@ -167,7 +167,7 @@ impl Session {
         id: OperationId,
         record: &'a ClusterRecord,
     ) -> Result<Option<&'a Table>, OperationError> {
-        let blind_ms = self.blind_ms();
+        let blind_ms = self.blind_ms(id);
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         if let ClientRequest::Transact(transact) = &mut pending.operation.request.message {
             transaction::verify_tables(transact, record)?;

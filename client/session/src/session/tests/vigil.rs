@@ -62,3 +62,15 @@ fn a_pause_of_the_client_itself_blames_no_node() {
     assert_eq!(world.tick(), []);
     assert!(ended(world.answer(&first, written()), id).is_ok());
 }
+
+#[test]
+fn a_plain_write_that_has_missed_its_window_begins_again_with_a_longer_one() {
+    let mut world = World::connected(3);
+    world.session.time_observed_at = world.now;
+    let (_, mut attempt) = world.send(plain_write(REGISTERS));
+    for window_ms in [250, 500, 1_000] {
+        let ClientRequest::ChangeKey(change) = &attempt.message else { panic!("{attempt:?}") };
+        assert_eq!((change.id.blind_ms(), change.is_repeated), (Some(window_ms), false));
+        attempt = sent(world.answer(&attempt, failure(FailureCode::Conflict, false)));
+    }
+}

@@ -263,6 +263,9 @@ impl RegisterOperation {
     /// end that need the value. The others replace it: otherwise the readers of a lost value could keep everybody from
     /// writing a new one. For the same reason, plain writes go on without promises if replicas have lost the key.
     pub(super) fn give_up(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
+        if !self.incomplete.is_empty() && !self.return_late_writes(turn) {
+            return Progress::Done;
+        }
         if !self.incomplete.is_empty() && self.is_blind() && !self.is_list_lost {
             self.is_list_lost = true;
             return self.begin_attempt(turn, lent);

@@ -11,11 +11,16 @@
 //!   ahead of the clocks.
 //!
 //! The library gives its plain writes an id too. Their window is a part of that id, and the library keeps the second rule itself.
+//!
+//! Only a blind write can replace a key that most replicas have lost. So a first attempt that is too late for that goes back to its client,
+//! which begins the write again.
 
+use quoit_protocol::FailureCode;
 use quoit_ring::HybridTime;
 use quoit_storage::version::Dot;
 
 use super::{RegisterOperation, RegisterTask, Step, WaitingRequest};
+use crate::messages::operation::not_done;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -43,6 +48,21 @@ impl RegisterOperation {
     /// outbox, and its event would lack the old value.
     pub(super) fn is_blind(&self) -> bool {
         !self.is_tracked && self.requests.iter().all(|waiting| waiting.is_blind(self.ballot))
+    }
+
+    /// Refuses the requests that only the end of their window keeps from being blind. A conflict makes a client choose a new id, which
+    /// has a new window. Returns whether requests are left.
+    pub(super) fn return_late_writes(&mut self, turn: &mut Turn<'_>) -> bool {
+        let (ballot, may_be_blind) = (self.ballot, !self.is_tracked);
+        let earliest = Dot { time: HybridTime::ZERO, ..ballot };
+        let is_late =
+            |it: &mut WaitingRequest| may_be_blind && it.is_blind(earliest) && !it.is_blind(ballot);
+        for waiting in self.requests.extract_if(.., is_late) {
+            let reason = "replicas have lost the key, and the write has arrived too late to replace it: \
+                          send it with a new id";
+            waiting.request.refuse(&not_done(FailureCode::Conflict, reason), turn);
+        }
+        !self.requests.is_empty()
     }
 
     /// Pauses the round while first attempts of its repeated plain edits may be blind, and returns whether it does.
