@@ -19,6 +19,7 @@ use quoit_ring::{ClusterRecord, ConflictPolicy, Epoch, HybridTime, Table, TableI
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{DueKey, DueKeys, DueSearch};
 
+pub(super) use self::list::OVERDUE_MS;
 use self::list::{List, Report};
 use crate::event::{CoreTask, StorageRequest};
 use crate::messages::lane::LaneId;

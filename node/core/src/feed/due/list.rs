@@ -24,7 +24,7 @@ use quoit_storage::store::{DueKey, DueKeys, DueSearch};
 use crate::time::Instant;
 
 /// How long a key is due before its first replica reports it, in milliseconds.
-const OVERDUE_MS: u64 = 1_000;
+pub(crate) const OVERDUE_MS: u64 = 1_000;
 /// How much longer the other replicas wait, in milliseconds.
 const OTHERS_WAIT_MS: u64 = 2_000;
 /// Shortest and longest pause between two full passes, in milliseconds.

@@ -7,6 +7,7 @@ use quoit_ring::{ConflictPolicy, Epoch, HybridTime};
 use quoit_storage::codec;
 use quoit_storage::version::{SiblingSet, Version};
 
+use crate::feed::due::OVERDUE_MS;
 use crate::messages::flags::{KeyState, Published, ReplicaFlag};
 use crate::messages::tasks::{LaneEvent, WireDot, WireEventId};
 
@@ -44,6 +45,12 @@ impl Flags {
         };
         let mut published = self.replicas.iter().filter(|(_, it)| it.is_published(since, state.at));
         !published.any(|(set, _)| self.covers(set, &state.set))
+    }
+
+    /// Whether a replica has flagged a change that is not overdue at the time `at`. The writer of such a change has offered the key.
+    pub(super) fn are_fresh(&self, at: HybridTime) -> bool {
+        let mut flags = self.replicas.iter().filter_map(|(_, replica)| replica.flag);
+        flags.any(|flag| flag.is_changed && at < flag.due.plus_ms(OVERDUE_MS))
     }
 
     /// Whether a replica has a change that is not published, and that a state lacks.

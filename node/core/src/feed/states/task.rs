@@ -273,7 +273,11 @@ impl StateTask {
         let may_read_all = self.are_all_responsive(turn);
         let Step::Collecting(collection) = &mut self.step else { return None };
         let Collection { flags, state, level, has_read_all } = &mut **collection;
-        if let Some(state) = state.take_if(|state| flags.need_event(state)) {
+        // Repair and moves flag changes that were published long ago. The only proof of that may be slower than the read.
+        let may_be_proved =
+            |state: &KeyState| !self.awaited.is_empty() && !flags.are_fresh(state.at);
+        if let Some(state) = state.take_if(|state| flags.need_event(state) && !may_be_proved(state))
+        {
             let record = turn.cluster.consensus.current();
             // A change that is still flagged belongs to the feed, also if that was turned off since.
             let epoch = feed_of(self.table, turn)
@@ -310,9 +314,9 @@ impl StateTask {
             |node: &NodeId| turn.cluster.is_far(*node) && is_responsive(*node, turn);
         let has_enough = match &self.step {
             Step::Collecting(it) => it.state.is_some() && !self.awaited.iter().any(is_on_its_way),
-            _ => 2 * self.answered > self.primaries.len(),
+            _ => true,
         };
-        if has_enough {
+        if has_enough && 2 * self.answered > self.primaries.len() {
             self.patience = self.patience.min(turn.instant().plus_ms(STRAGGLER_MS));
         }
     }

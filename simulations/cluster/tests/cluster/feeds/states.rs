@@ -150,15 +150,40 @@ fn a_lost_offer_is_replaced_soon_although_a_fast_clock_has_dated_the_write() {
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn neither_repair_nor_a_join_publishes_a_key_again() {
-    let mut it =
-        Tracked::in_world(World::sized(6, 3, 16, often), ConflictPolicy::Latest, vec![feed(2)]);
-    it.world.crash(node(3), false);
-    (0..20).for_each(|number| it.replace(put(named(number), "v")));
-    it.world.recover_all();
-    begin_joining(&mut it.world, 4..=5, "d");
-    finish(&mut it.world, 1, |_| {});
-    it.world.run_ms(15_000);
-    assert_eq!((it.stored_events().len(), it.lags_ms()), (20, vec![0; 5]));
+    for seed in 1..=12 {
+        let world = World::sized(seed, 3, 16, often);
+        let mut it = Tracked::in_world(world, ConflictPolicy::Latest, vec![feed(2)]);
+        it.world.crash(node(3), false);
+        (0..20).for_each(|number| it.replace(put(named(number), "v")));
+        it.world.recover_all();
+        begin_joining(&mut it.world, 4..=5, "d");
+        finish(&mut it.world, 1, |_| {});
+        it.world.run_ms(15_000);
+        assert_eq!((it.stored_events().len(), it.lags_ms()), (20, vec![0; 5]), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_old_change_is_not_published_again_if_its_proof_is_slower_than_the_read() {
+    for policy in POLICIES {
+        let mut it = tracked(1, policy);
+        it.world.isolate(node(3));
+        (0..20).for_each(|number| it.replace(put(named(number), "v")));
+        it.world.run_ms(1_000);
+        it.world.recover_all();
+        it.world.isolate(node(2));
+        it.world.run_ms(100);
+        // The reads of the publisher repair node 3, which flags the keys. Its due job would offer them in the same way.
+        for _ in 0..4 {
+            for number in 0..20 {
+                let (lane, key) = (Lane(0), Some(key(named(number))));
+                let offer = Offer { table: it.table, lane, key, events: Vec::new() };
+                it.world.tell(node(1), node(3), Box::new(offer));
+            }
+            it.world.run_ms(100);
+        }
+        assert_eq!(it.stored_events().len(), 20, "{policy}");
+    }
 }
 
 #[test]
