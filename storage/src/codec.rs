@@ -88,6 +88,16 @@ pub fn has_out_of_line(encoded: &[u8]) -> bool {
     matches!(encoded.first(), Some(&(FORMAT_OUT_OF_LINE | FORMAT_BASE_OUT_OF_LINE)))
 }
 
+/// Whether a pair of an encoded set may have an expiry. This is exact for a set with one pair, and decodes nothing.
+pub fn may_expire(encoded: &[u8]) -> bool {
+    match versions_part(encoded) {
+        None | Some([0, 0]) => false,
+        // The flags follow the dot.
+        Some([1, 0, pair @ ..]) => pair.get(16).is_some_and(|flags| flags & EXPIRES != 0),
+        Some(_) => true,
+    }
+}
+
 /// Whether two encoded sets have the same pairs with the same values, whatever their vectors. Bytes that are no
 /// set are equal only to the same bytes.
 pub fn has_same_pairs(one: &[u8], two: &[u8]) -> bool {
@@ -345,6 +355,8 @@ mod tests {
         fn decoding_undoes_encoding(set in set()) {
             let bytes = encode(&set);
             prop_assert_eq!(bytes.len(), encoded_bytes(&set));
+            let expires = set.versions().iter().any(|it| it.expires.is_some());
+            prop_assert_eq!(may_expire(&bytes), expires || set.versions().len() > 1);
             prop_assert_eq!(decode(&bytes), Ok(set));
         }
 

@@ -38,7 +38,7 @@ use crate::messages::operation::{OperationId, Origin, Routing, not_done};
 use crate::replica::PAGE_ROWS_MAX;
 use crate::time::Instant;
 use crate::turn::Turn;
-use crate::turn::expiry::{ValueExpiry, rules};
+use crate::turn::expiry::{self, ValueExpiry, rules};
 use crate::turn::rebuilds::Rebuild;
 pub(crate) use indexes::{IndexRead, active_index, admit_index_export, admit_query};
 pub(crate) use past::{PastRead, admit_past, restore_refusal};
@@ -217,6 +217,7 @@ pub(crate) fn admit_get(
         stored_key: key_of(routing, &get.key, turn.cluster)?,
         key: get.key,
         at_least: context::of_session(get.at_least)?,
+        expired_at: expiry::expired_at(routing.table, options.policy, turn),
         rebuild_required: rebuild_required(routing, turn.cluster)?,
         to_rebuild: Vec::new(),
         level,
@@ -248,6 +249,7 @@ pub(crate) fn admit_rebuild(
     }
     parts.tally.refuse(node);
     parts.to_rebuild.push(node);
+    parts.expired_at = None;
     Ok(parts)
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod dead_runs;
 pub mod decision;
 pub mod decoding;
 pub(crate) mod document;
+pub(crate) mod expired;
 pub mod flags;
 pub mod handshake;
 pub mod history;

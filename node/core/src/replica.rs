@@ -139,6 +139,15 @@ impl ReplicaRequest {
         }
     }
 
+    /// The time by which the values have expired that the coordinator does not want.
+    pub fn expired_at(&self) -> Option<HybridTime> {
+        match self {
+            Self::Read(read) => read.expired_at,
+            Self::Page(page, _) => page.expired_at,
+            _ => None,
+        }
+    }
+
     /// The message that carries the request to a peer.
     pub fn into_message(self) -> PeerMessage {
         match self {

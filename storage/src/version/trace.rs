@@ -28,6 +28,20 @@ impl SiblingSet {
         self
     }
 
+    /// The set with traces in place of all values that have expired at `at`. This is for readers: no replica may store the result,
+    /// because its clock may not have reached that time, and a round may need the values.
+    pub fn without_expired(mut self, at: HybridTime) -> Self {
+        for version in self.versions.iter_mut().filter(|version| !version.is_live(at)) {
+            version.content = Content::Tombstone;
+        }
+        self
+    }
+
+    /// Whether one of the pairs is a trace.
+    pub fn has_trace(&self) -> bool {
+        self.versions.iter().any(Version::is_trace)
+    }
+
     /// The set without the values of which another set has the traces.
     pub(super) fn with_traces_of(mut self, other: &Self) -> Self {
         for trace in other.versions.iter().filter(|version| version.is_trace()) {

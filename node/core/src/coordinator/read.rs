@@ -111,6 +111,8 @@ pub(crate) struct ReadOperation {
     stored_key: StoredKey,
     /// Versions of the key that the client's session has seen. The answer must include them.
     at_least: VersionVector,
+    /// The answers have no values that have expired by this time (see [`crate::messages::expired`]).
+    expired_at: Option<HybridTime>,
     level: Level,
     /// R, as the client or the table requires it. `tally` may require more.
     required: usize,
@@ -185,6 +187,8 @@ pub(crate) struct ReadParts {
     pub(crate) stored_key: StoredKey,
     /// Versions of the key that the client's session has seen.
     pub(crate) at_least: VersionVector,
+    /// The time by which the values have expired that the read does not need; `None` if it is to repair them.
+    pub(crate) expired_at: Option<HybridTime>,
     pub(crate) rebuild_required: usize,
     /// Replicas that are known to have lost the key.
     pub(crate) to_rebuild: Vec<NodeId>,
@@ -220,6 +224,7 @@ impl ReadOperation {
             key: parts.key,
             stored_key: parts.stored_key,
             at_least: parts.at_least,
+            expired_at: parts.expired_at,
             level: parts.level,
             required: parts.tally.required(),
             rebuild_required: parts.rebuild_required,
@@ -280,7 +285,7 @@ impl ReadOperation {
             head,
             key: self.key.clone(),
             detail,
-            takes_floor: true,
+            expired_at: self.expired_at.filter(|_| !turn.cluster.liveness.is_previous(node)),
             after,
             part: self.wanted_part(turn).filter(|_| node == turn.own() && first_slot == READ_SLOT),
         };
@@ -300,7 +305,7 @@ impl ReadOperation {
         &mut self,
         from: NodeId,
         slot: u16,
-        answer: ReplicaAnswer,
+        mut answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
         hedge_delays: &mut HedgeDelays,
         floors: &RaisedFloors,
@@ -310,6 +315,7 @@ impl ReadOperation {
         {
             return Progress::Continue;
         }
+        answer.omit_expired(self.expired_at);
         match answer {
             ReplicaAnswer::Read(Ok(set), floor) if slot < WRITE_BACK_SLOT => {
                 // Late answers count too. Otherwise the hedge delay would be computed from fast answers only, and shrink.

@@ -107,6 +107,8 @@ pub(crate) struct ScanOperation {
     key_reads: KeyReads,
     /// Whether all replicas are asked for all their values, because one was missing.
     wants_all_values: bool,
+    /// The pages of the current stretch have no values that have expired by this time (see [`crate::messages::expired`]).
+    expired_at: Option<HybridTime>,
     /// The latest problem with a replica, for the error message.
     trouble: Option<String>,
     /// Whether a replica has refused because it follows another cluster record.
@@ -150,6 +152,7 @@ impl ScanOperation {
             passing: None,
             dead_rows: 0,
             stretches_end: now.plus_ms(parts.deadline.ms_since(now) / 2),
+            expired_at: parts.expired_at(turn),
             parts,
             wake_at,
             order,
@@ -182,7 +185,7 @@ impl ScanOperation {
         &mut self,
         from: NodeId,
         slot: u16,
-        answer: ReplicaAnswer,
+        mut answer: ReplicaAnswer,
         turn: &mut Turn<'_>,
     ) -> Progress {
         if self.repetition != Repetition::No {
@@ -190,6 +193,7 @@ impl ScanOperation {
         }
         let is_of_round = slot / ROUND_SLOTS == self.round
             && self.parts.tally.node(usize::from(slot % ROUND_SLOTS)) == Some(from);
+        answer.omit_expired(self.expired_at);
         match answer {
             ReplicaAnswer::DeadRun(run) if is_of_round => self.on_run(from, run, turn),
             ReplicaAnswer::Page(page, floor) if is_of_round && self.passing.is_none() => {
@@ -288,6 +292,9 @@ impl ScanOperation {
             return self.continue_key_reads(turn);
         }
         self.write_back_to_both_lists(turn);
+        if self.merged.iter().any(|row| self.lacks_expired_value(row) && self.lacks_holders(row)) {
+            return self.read_whole(turn);
+        }
         let is_short = |row: &&MergedRow| self.lacks_holders(row);
         let mut short = self.merged.iter().filter(is_short).peekable();
         if short.peek().is_none() {
@@ -376,6 +383,12 @@ impl ScanOperation {
     fn begin_round_with(&mut self, node: NodeId, turn: &mut Turn<'_>) -> Progress {
         self.order.retain(|other| *other != node);
         self.order.insert(0, node);
+        self.read_whole(turn)
+    }
+
+    /// Reads the stretch again, also with the expired values.
+    fn read_whole(&mut self, turn: &mut Turn<'_>) -> Progress {
+        self.expired_at = None;
         self.forget_merged();
         self.ask_for_all_values(turn)
     }
@@ -463,6 +476,7 @@ impl ScanOperation {
     fn begin_stretch(&mut self, turn: &mut Turn<'_>) -> Progress {
         self.stretch_began = self.round + 1;
         self.wants_all_values = false;
+        self.expired_at = self.parts.expired_at(turn);
         self.wake_at = turn.instant().plus_ms(turn.cluster.patience_ms(&self.parts.tally));
         self.forget_merged();
         self.begin_round(turn)

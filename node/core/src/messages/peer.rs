@@ -92,9 +92,9 @@ pub struct PeerRead {
     /// What to send. If the out-of-line values do not fit into one message, the replica sends the first
     /// ones.
     pub detail: Detail,
-    /// Always `true`. Without it, a replica of the previous release would not send its floor.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub takes_floor: bool,
+    /// The replica sends traces in place of the values that have expired by this time. `None` for the previous release.
+    #[serde(default, with = "super::expired")]
+    pub expired_at: Option<HybridTime>,
     /// If set, the replica sends the out-of-line values after this dot (time and actor).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<(HybridTime, u64)>,
@@ -207,9 +207,9 @@ pub struct PeerPage {
     pub rows_max: u32,
     /// What to send of each key.
     pub detail: Detail,
-    /// Always `true`. Without it, a replica of the previous release would not send its floor.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub takes_floor: bool,
+    /// The replica sends traces in place of the values that have expired by this time. `None` for the previous release.
+    #[serde(default, with = "super::expired")]
+    pub expired_at: Option<HybridTime>,
     /// See [`quoit_protocol::ScanFolders`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folders: Option<(usize, Bytes)>,

@@ -156,7 +156,8 @@ impl NodeCore {
                 turn.outbox.before_merge(message);
                 let until = now.instant.plus_ms(u64::from(message.head().deadline_ms));
                 let (takes_abridged, fence) = (message.takes_abridged(), message.fence());
-                let tag = Tag::Peer { from, request, takes_abridged, fence };
+                let expired_at = message.expired_at();
+                let tag = Tag::Peer { from, request, takes_abridged, expired_at, fence };
                 turn.ask_storage_with_hints(tag, storage, until, &mut self.shard.hints);
             }
             Err(refusal) => {

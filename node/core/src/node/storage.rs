@@ -48,10 +48,11 @@ impl NodeCore {
         }
         match tag {
             Tag::Operation(request) => self.on_operation_storage(request, answer, now, effects),
-            Tag::Peer { from, request, takes_abridged, fence } => {
+            Tag::Peer { from, request, takes_abridged, expired_at, fence } => {
                 if let Some(answer) = replica::answer(answer) {
                     let mut turn = turn!(self, now, effects);
                     let mut answer = replica::fenced(fence, answer, turn.cluster);
+                    answer.omit_expired(expired_at);
                     if takes_abridged {
                         replica::abridge(&mut answer, turn.cluster.config.abridged_bytes_min);
                     }

@@ -6,6 +6,7 @@ use quoit_storage::store::{DeadRun, Found, MutationOutcome, PageRow, Promised, R
 
 use super::ReplicaAnswer;
 use crate::event::StorageAnswer;
+use crate::messages::expired::omit_expired;
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{Recalled, Refusal, WireRow, WireRun, WireSet, wire_values};
 
@@ -130,21 +131,33 @@ pub(crate) fn merged(outcome: MutationOutcome) -> Result<(), Refusal> {
 
 /// Abridges each set of an answer, if this saves at least `saved_bytes_min` bytes.
 pub(crate) fn abridge(answer: &mut ReplicaAnswer, saved_bytes_min: usize) {
-    let abridge = |(set, _): &mut WireSet| {
+    answer.change_sets(|(set, _)| {
         if let Some(abridged) = codec::abridge(set, saved_bytes_min) {
             *set = abridged;
         }
-    };
-    match answer {
-        ReplicaAnswer::Read(found, _) => found.iter_mut().for_each(abridge),
-        ReplicaAnswer::Recalled(recalled) => abridge(&mut recalled.found),
-        ReplicaAnswer::Page(Ok((rows, _)), _) => {
-            rows.iter_mut().flat_map(|(_, set)| set).for_each(abridge)
+    });
+}
+
+impl ReplicaAnswer {
+    /// Leaves out the values that have expired by this time (see [`crate::messages::expired`]).
+    pub(crate) fn omit_expired(&mut self, at: Option<HybridTime>) {
+        if let Some(at) = at {
+            self.change_sets(|set| omit_expired(set, at));
         }
-        ReplicaAnswer::Page(Err(_), _)
-        | ReplicaAnswer::Merge(_)
-        | ReplicaAnswer::DeadRun(_)
-        | ReplicaAnswer::Rows(_)
-        | ReplicaAnswer::EmptyVnodes(_) => {}
+    }
+
+    fn change_sets(&mut self, mut change: impl FnMut(&mut WireSet)) {
+        match self {
+            Self::Read(found, _) => found.iter_mut().for_each(change),
+            Self::Recalled(recalled) => change(&mut recalled.found),
+            Self::Page(Ok((rows, _)), _) => {
+                rows.iter_mut().flat_map(|(_, set)| set).for_each(change)
+            }
+            Self::Page(Err(_), _)
+            | Self::Merge(_)
+            | Self::DeadRun(_)
+            | Self::Rows(_)
+            | Self::EmptyVnodes(_) => {}
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! What a storage request is for. The driver returns this tag with the answer.
 
 use quoit_protocol::AskRepair;
-use quoit_ring::{ConfigurationNumber, Epoch, NodeId, ShardId, TableId, VnodeIndex};
+use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, ShardId, TableId, VnodeIndex};
 use quoit_storage::layout::HintKind;
 
 /// Id of a client's connection, chosen by the driver. The driver never reuses an id while the process runs, in any shard.
@@ -22,6 +22,8 @@ pub enum Tag {
         request: u64,
         /// Whether the coordinator takes abridged sets.
         takes_abridged: bool,
+        /// The answer has no values that have expired by this time.
+        expired_at: Option<HybridTime>,
         /// What the replica compares with its record again before it answers.
         fence: Fence,
     },

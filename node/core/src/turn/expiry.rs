@@ -8,7 +8,7 @@ pub(crate) mod rules;
 
 use quoit_protocol::index::IndexPage;
 use quoit_protocol::{ClientResponse, Expiry, Failure, FailureCode, Sibling, Write};
-use quoit_ring::{ConflictPolicy, HybridTime, TableOptions, WallTime};
+use quoit_ring::{ConflictPolicy, HybridTime, TableId, TableOptions, WallTime};
 
 use crate::cluster::Cluster;
 use crate::messages::operation::not_done;
@@ -76,6 +76,15 @@ pub(crate) fn judging_time(policy: ConflictPolicy, turn: &Turn<'_>) -> HybridTim
         ConflictPolicy::Register => corrected_time(turn),
         ConflictPolicy::Latest | ConflictPolicy::Siblings => expiry_time(turn),
     }
+}
+
+/// The time by which the values of a table have expired for a reader that begins now; `None` while only a round can tell.
+pub(crate) fn expired_at(
+    table: TableId,
+    policy: ConflictPolicy,
+    turn: &Turn<'_>,
+) -> Option<HybridTime> {
+    rules::doubting_schema(table, turn.cluster).is_none().then(|| judging_time(policy, turn))
 }
 
 /// The time that decides whether a value has expired, and from which a new time to live counts: hybrid time,

@@ -54,7 +54,7 @@ pub fn ping() -> Ping {
 
 /// A coordinator's request to read the key without out-of-line values.
 pub fn read_of(head: PeerHead) -> PeerRead {
-    PeerRead { head, key: key(), detail: Detail::Set, takes_floor: true, after: None, part: None }
+    PeerRead { head, key: key(), detail: Detail::Set, expired_at: None, after: None, part: None }
 }
 
 /// Node 1 of three, with a record, a lease and two connected peers.

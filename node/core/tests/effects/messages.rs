@@ -46,7 +46,7 @@ fn page() -> PeerPage {
         to,
         rows_max: 5,
         detail: Detail::Set,
-        takes_floor: true,
+        expired_at: None,
     }
 }
 
@@ -157,7 +157,7 @@ fn samples() -> Vec<PeerMessage> {
             head: head(),
             key: key(),
             detail: Detail::Values,
-            takes_floor: false,
+            expired_at: None,
             after: None,
             part: None,
         }
@@ -166,7 +166,7 @@ fn samples() -> Vec<PeerMessage> {
             head: head(),
             key: key(),
             detail: Detail::Values,
-            takes_floor: true,
+            expired_at: Some(time),
             after: Some((time, 7)),
             part: None,
         }
@@ -190,7 +190,7 @@ fn samples() -> Vec<PeerMessage> {
             to: None,
             rows_max: 5,
             detail: Detail::Set,
-            takes_floor: false,
+            expired_at: None,
         }
         .into(),
         PeerPage {
@@ -200,7 +200,7 @@ fn samples() -> Vec<PeerMessage> {
             to: Some(bytes),
             rows_max: 5,
             detail: Detail::Set,
-            takes_floor: true,
+            expired_at: Some(time),
         }
         .into(),
         PeerPageDescending(page()).into(),
@@ -381,6 +381,11 @@ fn a_corrupt_message_never_causes_a_panic() {
             }
         }
     }
+}
+
+#[test]
+fn a_page_with_all_values_is_asked_for_as_in_the_previous_release() {
+    assert!(frame_of(&page().into()).body.ends_with(&[0xc2, 0xc3]));
 }
 
 #[test]

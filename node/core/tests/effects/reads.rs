@@ -14,7 +14,11 @@ fn begin_get(bench: &mut Bench) -> u64 {
     let effects = bench.get();
     let Some(Effect::ToPeer { to, .. }) = effects.get(1) else { panic!("{effects:?}") };
     let to = to.0;
-    let read = PeerRead { detail: Detail::Abridged, ..read_of(bench.peer_head(TIME)) };
+    let read = PeerRead {
+        detail: Detail::Abridged,
+        expired_at: Some(TIME),
+        ..read_of(bench.peer_head(TIME))
+    };
     let portion = Portion { bytes_max: SET_BYTES_MAX, ..Portion::ALL };
     assert_eq!(
         effects,
@@ -95,7 +99,7 @@ fn a_get_asks_the_third_replica_if_the_key_is_incomplete_on_one() {
     let to = begin_get(&mut bench);
     let third = 5 - to;
     let tag = Tag::Operation(bench.request(0, 1));
-    let read = read_of(bench.peer_head(TIME));
+    let read = PeerRead { expired_at: Some(TIME), ..read_of(bench.peer_head(TIME)) };
     let expected = Effect::ToPeer {
         to: NodeId(third),
         request: bench.request(0, third),

@@ -19,7 +19,8 @@ fn a_replica_drops_requests_after_their_deadline() {
     assert_eq!(bench.peer(2, 76, PeerRead { head: late, ..read.clone() }), []);
     let fence = read.head.fence();
     assert_eq!(bench.peer(2, 77, read).len(), 1);
-    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, fence };
+    let tag =
+        Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, expired_at: None, fence };
     assert_eq!(bench.storage(tag, StorageAnswer::TooLate), []);
     assert_eq!(bench.core.counters().too_late, 2);
 }
@@ -71,7 +72,8 @@ fn a_replica_answers_a_peer_from_its_storage() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     let read = read_of(bench.peer_head(TIME));
     let fence = read.head.fence();
-    let tag = Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, fence };
+    let tag =
+        Tag::Peer { from: NodeId(2), request: 77, takes_abridged: false, expired_at: None, fence };
     let request = StorageRequest::Read {
         key: bench.stored_key(),
         placement: Placement::new(3),
@@ -109,7 +111,13 @@ fn a_coordinator_gets_floors_before_this_node_has_connected_to_it() {
     bench.handle(Event::PeerDisconnected { node: NodeId(2) });
     let head = bench.peer_head(HybridTime::ZERO);
     bench.peer(2, 4, PeerRead { detail: Detail::Values, ..read_of(head) });
-    let tag = Tag::Peer { from: NodeId(2), request: 4, takes_abridged: false, fence: head.fence() };
+    let tag = Tag::Peer {
+        from: NodeId(2),
+        request: 4,
+        takes_abridged: false,
+        expired_at: None,
+        fence: head.fence(),
+    };
     let found =
         ReadResult { floor: HybridTime(7), ..ReadResult::without_values(Found::Set(Bytes::new())) };
     let answered = bench.storage(tag, StorageAnswer::Found(found));

@@ -83,7 +83,13 @@ fn a_replica_sends_its_stages_to_a_tracing_coordinator_before_its_answer() {
     bench.core.note_arrival(Instant(NOW.instant.0 - 5));
     bench.peer(2, 4, PeerRead { detail: Detail::Values, ..read_of(head) });
     bench.now = after_us(50);
-    let tag = Tag::Peer { from: NodeId(2), request: 4, takes_abridged: false, fence: head.fence() };
+    let tag = Tag::Peer {
+        from: NodeId(2),
+        request: 4,
+        takes_abridged: false,
+        expired_at: None,
+        fence: head.fence(),
+    };
     bench.core.note_spent(tag, Spent::Read { waited_us: 10, took_us: 20 }, bench.now);
     let effects = bench.storage(tag, found_here(&bench.set(TIME)));
     let stage = |kind, began_us, took_us| Stage { node: NodeId(1), kind, began_us, took_us };

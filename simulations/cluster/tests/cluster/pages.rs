@@ -3,6 +3,7 @@
 mod costly_partitions;
 mod dead_rows;
 mod directions;
+mod expired_values;
 
 use bytes::Bytes;
 use quoit_protocol::{ClientResponse, FailureCode, Key, Scan};

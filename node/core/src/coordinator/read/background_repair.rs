@@ -31,8 +31,8 @@ impl ReadOperation {
         let floor = self.floors.greatest(self.sources.iter().copied());
         let sets = [(node, floor, &before), (node, self.floors.of(node), &set)];
         let Ok(both) = self.merge(sets.into_iter()) else { return };
-        if self.missing(&both, None).is_some() {
-            // Only the late replica has this value, or only a part was read. Fetching it is left to the next read and to anti-entropy.
+        if self.missing(&both, None).is_some() || self.lacks_expired_value(&both) {
+            // Only the late replica has this value, or it was not read whole. Fetching it is left to the next read and to anti-entropy.
             return;
         }
         // If the late replica brings nothing new, those that were read before lack nothing.
@@ -85,7 +85,7 @@ impl ReadOperation {
             return;
         }
         let merged = merged.clone();
-        if self.missing(&merged, None).is_some() {
+        if self.missing(&merged, None).is_some() || self.lacks_expired_value(&merged) {
             // A value is missing. `request_rebuilds` has the key read again, with all values.
             return;
         }

@@ -60,6 +60,9 @@ impl ReadOperation {
         // The client needs only the values in its answer. A replica that is repaired or rebuilt needs all of them.
         let lacks_holders = self.lacks_holders(&merged);
         let needs_all_values = differ || lacks_holders || !self.to_rebuild.is_empty();
+        if needs_all_values && self.lacks_expired_value(&merged) {
+            return self.read_whole();
+        }
         let wanted_until = self.last_returned.filter(|_| !needs_all_values);
         if let Some(missing) = self.missing(&merged, wanted_until)
             && (needs_all_values || !self.has_part_of(&merged))

@@ -52,7 +52,9 @@ impl ReadOperation {
         let Some(state) = agreed(&answers, &self.tally) else {
             return self.wait_for_others(turn);
         };
-        let judged_at = expiry::judging_time(self.policy, turn);
+        // The clock may have been set back since the replicas have left out a value.
+        let judged_at =
+            expiry::judging_time(self.policy, turn).max(self.expired_at.unwrap_or_default());
         if state.has_intended_write()
             || state.versions().iter().any(|it| has_expired(it, judged_at))
         {

@@ -1,11 +1,13 @@
-//! Begins a read again: because the owners of the key have changed, or because a replica follows another cluster
-//! record. The new read is an operation of its own, so late answers to the first read are ignored.
+//! Begins a read again: because the owners of the key have changed, because a replica follows another cluster
+//! record, or because a repair needs expired values. The new read is an operation of its own, so late answers to the first read are ignored.
 
+use bytes::Bytes;
 use quoit_protocol::Failure;
 
 use super::super::{OTHER_RECORD_MS, Repetition};
 use super::{Phase, ReadOperation, ReadParts};
 use crate::admission;
+use crate::messages::expired::has_trace;
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::turn::Turn;
 
@@ -42,11 +44,23 @@ impl ReadOperation {
             key: self.key,
             stored_key: self.stored_key,
             at_least: self.at_least,
+            expired_at: self.expired_at,
             rebuild_required: admission::rebuild_required(routing, turn.cluster)?,
             to_rebuild: Vec::new(),
             level: self.level,
             tally,
         })
+    }
+
+    /// Whether a set may have a trace in place of a value that the replicas hold. Such a set is sent to no replica.
+    pub(super) fn lacks_expired_value(&self, set: &Bytes) -> bool {
+        self.expired_at.is_some() && has_trace(set)
+    }
+
+    /// Ends the read, so that it begins again with the expired values.
+    pub(super) fn read_whole(&mut self) -> Progress {
+        (self.expired_at, self.repetition) = (None, Repetition::Due);
+        Progress::Done
     }
 
     /// The configuration of the key's virtual node has changed. The read begins again, unless the client has its answer

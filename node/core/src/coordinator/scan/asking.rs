@@ -1,11 +1,19 @@
 //! Which replica a scan asks next, and for how much.
 
-use quoit_ring::NodeId;
+use quoit_ring::{HybridTime, NodeId};
 
-use super::{ROUND_SLOTS, ScanOperation};
+use super::{ROUND_SLOTS, ScanOperation, ScanParts};
 use crate::messages::peer::{Detail, PeerPage};
 use crate::replica::ReplicaRequest;
-use crate::turn::Turn;
+use crate::turn::{Turn, expiry};
+
+impl ScanParts {
+    /// The time by which the values have expired that the scan does not need. The past and the samples of folders have all values.
+    pub(super) fn expired_at(&self, turn: &Turn<'_>) -> Option<HybridTime> {
+        let is_of_present = self.past.is_none() && self.folders.is_none();
+        expiry::expired_at(self.routing.table, self.policy, turn).filter(|_| is_of_present)
+    }
+}
 
 impl ScanOperation {
     /// Asks R replicas for their pages. All but the first one may abridge their rows, if the pages will be merged.
@@ -58,7 +66,9 @@ impl ScanOperation {
                     to: self.parts.to.clone(),
                     rows_max: self.stretch_rows,
                     detail,
-                    takes_floor: true,
+                    expired_at: self
+                        .expired_at
+                        .filter(|_| !turn.cluster.liveness.is_previous(node)),
                     folders: self.parts.folders.clone(),
                 };
                 ReplicaRequest::Page(page, self.parts.direction)

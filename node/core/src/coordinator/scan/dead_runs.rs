@@ -12,7 +12,7 @@ use super::ScanOperation;
 use crate::messages::operation::Progress;
 use crate::messages::peer::{PeerDeadRun, PeerHead, Refusal, WireRun};
 use crate::replica::ReplicaRequest;
-use crate::turn::{Turn, expiry};
+use crate::turn::Turn;
 
 /// Number of rows of a stretch without an item from which the rest of the run is passed.
 const STRETCH_ROWS_MIN: u32 = 16;
@@ -53,11 +53,8 @@ impl Passing {
 impl ScanOperation {
     /// What follows a stretch without an item; `None` for another stretch.
     pub(super) fn first_passing(&self, turn: &Turn<'_>) -> Option<Passing> {
-        // While expiries are in doubt, only a round can tell whether an item is dead.
-        let is_in_doubt =
-            expiry::rules::doubting_schema(self.parts.routing.table, turn.cluster).is_some();
-        let may_pass = !is_in_doubt && !turn.cluster.has_previous_release();
-        let at = expiry::judging_time(self.parts.policy, turn);
+        let at = self.parts.expired_at(turn)?;
+        let may_pass = !turn.cluster.has_previous_release();
         (may_pass && self.stretch_rows >= STRETCH_ROWS_MIN).then(|| Passing {
             rows_max: FIRST_ROWS,
             at,

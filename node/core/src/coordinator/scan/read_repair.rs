@@ -7,6 +7,7 @@ use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
 use super::super::describe_refusal;
 use super::super::floors::is_refused_by_floor;
+use super::merging::MergedRow;
 use super::{ScanOperation, WRITE_BACK_SLOT};
 use crate::coordinator::floors::stated;
 use crate::coordinator::is_of_other_record;
@@ -30,6 +31,11 @@ impl ScanOperation {
         client_key(&self.merged[row].key)
     }
 
+    /// Whether a row may have a trace in place of a value that the replicas hold. Such a row is not written back.
+    pub(super) fn lacks_expired_value(&self, row: &MergedRow) -> bool {
+        self.expired_at.is_some() && row.set.has_trace()
+    }
+
     /// Writes a row back to a replica. `has` is what the replica holds of it; if that is unknown, all out-of-line
     /// values are sent.
     pub(super) fn write_back(
@@ -41,6 +47,10 @@ impl ScanOperation {
     ) {
         if self.merged[row].is_too_large {
             // `request_row_rebuild` has requested a rebuild.
+            return;
+        }
+        if self.lacks_expired_value(&self.merged[row]) {
+            // The scan reads the stretch again, if the row has too few holders.
             return;
         }
         // If no slot is left, the row does not get enough holders, and the scan fails.

@@ -42,7 +42,7 @@ impl WriteOperation {
             head,
             key: self.key.clone(),
             detail: Detail::Values,
-            takes_floor: true,
+            expired_at: None,
             after,
             part: None,
         };

@@ -71,3 +71,20 @@ fn the_renewal_of_an_expiry_changes_nothing_else_and_creates_no_item() {
     client.make(renew());
     assert_eq!(client.item(), None);
 }
+
+#[test]
+fn an_item_that_has_expired_by_its_attribute_does_not_travel() {
+    let mut client = Client::new(1, 4);
+    set_attribute(&mut client, Some("ends"));
+    let (mut item, _) = expiring(&mut client, 2);
+    item.insert("text", "x".repeat(20_000));
+    client.make(put(&item));
+    let Client { mut world, table, .. } = client;
+    world.run_ms(2_500);
+    let at = world.outsiders(table, "k")[0];
+    let ((), bytes) = world.with_traffic(|world| {
+        assert_eq!(world.export(at, table, 10), []);
+        assert_eq!(world.get(at, table, "k").expect("all are up").siblings, []);
+    });
+    assert!(bytes < 5_000, "{bytes} bytes");
+}

@@ -1,12 +1,10 @@
 //! Scans pass runs of deleted and expired items without sending them.
 
-use bytes::{Bytes, BytesMut};
-use quoit_core::Effect;
-use quoit_core::peer::Class;
+use bytes::Bytes;
 use quoit_protocol::{Scan, ScanDescending};
 use quoit_ring::{ConflictPolicy, Level, NodeId, TableId};
 
-use crate::world::{Put, World, delete, node, options, put};
+use crate::world::{Put, WEST_AND_EAST, World, delete, node, options, put};
 
 pub(super) fn write_items(
     world: &mut World,
@@ -30,31 +28,24 @@ pub(super) fn write_items(
 
 /// The place of the first item, and the number of bytes that the nodes send each other to find it.
 fn head_of_queue(world: &mut World, table: TableId) -> (u32, usize) {
-    world.seen = Some(Vec::new());
-    let page = world.scan(node(1), table, "q", b"", 1).expect("a quorum is up");
-    let mut sent = BytesMut::new();
-    for (_, effect) in world.seen.take().expect("set above") {
-        if let Effect::ToPeer { request, message, .. } = effect
-            && message.class() == Class::Foreground
-        {
-            message.put(request, &mut sent);
-        }
-    }
+    let (page, bytes) = world.with_traffic(|world| world.scan(node(1), table, "q", b"", 1));
+    let page = page.expect("a quorum is up");
     let sort = page.items.first().expect("the queue has an item").key.sort[..].try_into();
-    (u32::from_be_bytes(sort.expect("four bytes")), sent.len())
+    (u32::from_be_bytes(sort.expect("four bytes")), bytes)
 }
 
-fn check_queue(policy: ConflictPolicy, deletions: u32) {
-    let (mut world, table) = World::with_table(1, 3, options(policy));
-    world.crash(node(3), false);
-    write_items(&mut world, node(1), table, 0..1_000, &delete("q"));
-    write_items(&mut world, node(1), table, 1_000..1_001, &put("q", "job"));
-    let (place, few_bytes) = head_of_queue(&mut world, table);
-    assert_eq!(place, 1_000);
-    write_items(&mut world, node(1), table, 1_000..deletions, &delete("q"));
+/// Compares the costs of the head of a queue after 1,000 deletions and after many.
+fn check_queue((mut world, table): (World, TableId), deletions: u32, is_one_away: bool) {
+    if is_one_away {
+        world.crash(node(3), false);
+    }
     write_items(&mut world, node(1), table, deletions..deletions + 1, &put("q", "job"));
-    let (place, many_bytes) = head_of_queue(&mut world, table);
-    assert_eq!(place, deletions);
+    let [few_bytes, many_bytes] = [0..1_000, 1_000..deletions].map(|places| {
+        write_items(&mut world, node(1), table, places, &delete("q"));
+        let (place, bytes) = head_of_queue(&mut world, table);
+        assert_eq!(place, deletions);
+        bytes
+    });
     assert!(many_bytes <= 2 * few_bytes, "{few_bytes} bytes, then {many_bytes}");
     write_items(&mut world, node(1), table, 5_000..5_001, &put("q", "urgent"));
     assert_eq!(
@@ -66,14 +57,27 @@ fn check_queue(policy: ConflictPolicy, deletions: u32) {
 
 #[test]
 fn the_head_of_a_queue_costs_no_more_after_many_deletions_while_a_replica_is_away() {
-    check_queue(ConflictPolicy::Register, 10_000);
+    check_queue(World::with_table(1, 3, options(ConflictPolicy::Register)), 10_000, true);
 }
 
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn the_head_of_a_queue_costs_no_more_after_a_hundred_thousand_deletions() {
-    check_queue(ConflictPolicy::Register, 100_000);
-    check_queue(ConflictPolicy::Latest, 100_000);
+    for (policy, is_one_away) in [
+        (ConflictPolicy::Register, false),
+        (ConflictPolicy::Register, true),
+        (ConflictPolicy::Latest, true),
+    ] {
+        check_queue(World::with_table(1, 3, options(policy)), 100_000, is_one_away);
+    }
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn the_head_of_a_queue_costs_no_more_after_many_deletions_in_two_datacenters() {
+    let mut world = World::placed(1, &WEST_AND_EAST, 8, |_| {});
+    (4..=6).for_each(|id| world.move_away(node(id), 35_000));
+    check_queue(world.and_table(options(ConflictPolicy::Register)), 10_000, true);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Messages that a test gives to a node in the name of another node.
 
-use bytes::Bytes;
-use quoit_core::peer::{PeerHead, PeerMerge, PeerMessage};
+use bytes::{Bytes, BytesMut};
+use quoit_core::peer::{Class, PeerHead, PeerMerge, PeerMessage};
 use quoit_core::{Effect, Event};
 use quoit_protocol::Head;
 use quoit_ring::{NodeId, TableId};
@@ -9,6 +9,21 @@ use quoit_ring::{NodeId, TableId};
 use super::{World, key, node};
 
 impl World {
+    /// The result of an action, and the number of bytes that the nodes send each other for clients meanwhile.
+    pub fn with_traffic<T>(&mut self, act: impl FnOnce(&mut Self) -> T) -> (T, usize) {
+        self.seen = Some(Vec::new());
+        let result = act(self);
+        let mut sent = BytesMut::new();
+        for (_, effect) in self.seen.take().expect("set above") {
+            if let Effect::ToPeer { request, message, .. } = effect
+                && message.class() == Class::Foreground
+            {
+                message.put(request, &mut sent);
+            }
+        }
+        (result, sent.len())
+    }
+
     /// Gives a node a message whose answer does not matter.
     pub fn tell(&mut self, from: NodeId, to: NodeId, message: impl Into<PeerMessage>) {
         self.pass_event(to, Event::Peer { from, request: 0, message: message.into() });

@@ -115,7 +115,7 @@ impl Transfers {
             head: transfer.replica_head(id, key, turn),
             key: client_key(key),
             detail: Detail::Values,
-            takes_floor: true,
+            expired_at: None,
             after,
             part: None,
         };

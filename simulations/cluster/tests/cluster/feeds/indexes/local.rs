@@ -180,3 +180,21 @@ fn queries_are_complete_while_their_partition_moves_and_afterwards() {
     it.world.crash(first, false);
     assert_eq!(it.found(second, "p"), expected);
 }
+
+#[test]
+fn a_query_does_not_fetch_the_values_of_expired_items() {
+    let index = vec![TrackingChange::CreateIndex(by_day())];
+    let mut it = Tracked::in_world(World::new(1, 4), ConflictPolicy::Register, index);
+    let large = format!(r#"{{"day":1,"note":"{}"}}"#, "x".repeat(20_000));
+    let write = Write { ttl_ms: Some(1_000), ..it.item_write(node(1), 1, Some(&large)) };
+    let request = it.world.send(node(1), write);
+    it.world.written(request).expect("all are up");
+    it.write_item(node(1), 2, Some(&order("ann", 2)));
+    // The due job has not deleted the item yet.
+    it.world.run_ms(1_300);
+    let at = it.world.outsiders(it.table, "p")[0];
+    let query = Box::new(it.index_query(at, "p", &SortRange::All));
+    let (answer, bytes) = it.world.with_traffic(|world| world.ask(at, query));
+    assert!(matches!(answer, ClientResponse::IndexPage(it) if it.page.items.len() == 1));
+    assert!(bytes < 5_000, "{bytes} bytes");
+}
