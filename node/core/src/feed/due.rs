@@ -4,6 +4,9 @@
 //! the transactions whose coordinator has stopped. All its work is
 //! idempotent, so it keeps no promise and saves nothing. It does nothing in a cluster that has had neither a tracked table nor a transaction.
 //!
+//! Many items may expire at once. While keys wait for a task, the time in which tasks run counts against the
+//! [share](crate::shard::share) of background work. Writes of values that expire pay for further tasks, so the lists cannot grow for ever.
+//!
 //! | file | job |
 //! |---|---|
 //! | this one | searches the lists, and limits the tasks |
@@ -26,6 +29,8 @@ use crate::messages::lane::LaneId;
 use crate::messages::operation::Job;
 use crate::messages::parts::client_key;
 use crate::messages::tasks::{KeyTask, Offer, WireDot};
+use crate::shard::pacing::Pacing;
+use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 use crate::turn::expiry::corrected_time;
@@ -39,6 +44,8 @@ const STEP_MS: u64 = 5;
 const STEP_KEYS_MAX: usize = 256;
 /// Maximum number of tasks in progress.
 const RUNNING_MAX: usize = 64;
+/// Number of tasks beyond the share for which a write of a value that expires pays.
+const TASKS_PER_WRITE: usize = 2;
 /// Deadline of a task, in milliseconds. It bounds how long a key that cannot be settled delays others.
 const TASK_MS: u64 = 2_000;
 /// The time of [`DueJob::flagged`] for a feed that is on.
@@ -62,6 +69,10 @@ pub(crate) struct DueJob {
     /// The keys of `waiting` and `running`.
     unsettled: BTreeSet<StoredKey>,
     number: u64,
+    /// Until when the time of the running tasks is counted.
+    counted_until: Instant,
+    /// Number of tasks that may begin beyond the share.
+    credit: usize,
 }
 
 impl DueJob {
@@ -148,7 +159,7 @@ impl DueJob {
     }
 
     /// The store has answered a search, for each list in their order.
-    pub(crate) fn on_found(&mut self, found: Vec<DueKeys>, turn: &mut Turn<'_>) {
+    pub(crate) fn on_found(&mut self, found: Vec<DueKeys>, turn: &mut Turn<'_>, pacing: &Pacing) {
         let is_current = self.searching.take() == self.epoch;
         let Some(record) = turn.cluster.consensus.current().filter(|_| is_current) else { return };
         let (now, time) = (turn.instant(), corrected_time(turn));
@@ -170,23 +181,38 @@ impl DueJob {
         if is_deriving {
             self.search_at = now.plus_ms(STEP_MS);
         }
-        self.go_on(turn);
+        self.go_on(turn, pacing);
     }
 
     /// A task has ended. If it has failed, its key stays due.
-    pub(crate) fn on_answer(&mut self, number: u64, turn: &mut Turn<'_>) {
+    pub(crate) fn on_answer(&mut self, number: u64, turn: &mut Turn<'_>, pacing: &mut Pacing) {
+        let now = turn.instant();
+        let took_us = now.0.saturating_sub(std::mem::replace(&mut self.counted_until, now).0);
+        // A few keys that cannot be settled take long, and cost little.
+        if !self.waiting.is_empty() {
+            pacing.share.on_step(Work::Expiry, took_us, pacing.foreground.is_busy(now), now);
+        }
         if let Some(key) = self.running.remove(&number) {
             self.unsettled.remove(&key);
         }
-        self.go_on(turn);
+        self.go_on(turn, pacing);
     }
 
     /// Begins tasks, and plans the next step of the passes, as far as there is room.
-    fn go_on(&mut self, turn: &mut Turn<'_>) {
+    fn go_on(&mut self, turn: &mut Turn<'_>, pacing: &Pacing) {
         let Some(record) = turn.cluster.consensus.current() else { return };
+        let now = turn.instant();
+        let ready_at = pacing.share.ready_at(Work::Expiry, now);
+        let is_passing = self.lists.values().any(List::is_passing);
+        self.credit += TASKS_PER_WRITE * std::mem::take(turn.outbox.expiring_writes());
+        if self.running.is_empty() {
+            self.counted_until = now;
+        }
         while self.running.len() < RUNNING_MAX
+            && (ready_at <= now || self.credit > 0)
             && let Some(DueKey { key, due, ballot, .. }) = self.waiting.pop_front()
         {
+            self.credit = self.credit.saturating_sub(1);
             // A round offers the events of a key, but not those of a lane's state.
             let table = record.table_by_id(key.table());
             if table.is_some_and(|it| it.is_hidden() && !record.is_of_decisions(it)) {
@@ -203,8 +229,14 @@ impl DueJob {
             self.running.insert(self.number, key);
             turn.outbox.ask_own(Job::Due, self.number, request);
         }
-        if self.has_room() && self.lists.values().any(List::is_passing) {
-            self.search_at = self.search_at.min(turn.instant().plus_ms(STEP_MS));
+        if self.waiting.is_empty() && !is_passing {
+            // Credit that was saved up would let a later mass expiry run without pauses.
+            self.credit = 0;
+        }
+        if self.has_room() && is_passing {
+            self.search_at = self.search_at.min(now.plus_ms(STEP_MS));
+        } else if !self.waiting.is_empty() && ready_at > now {
+            self.search_at = self.search_at.min(ready_at);
         }
     }
 

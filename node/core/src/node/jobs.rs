@@ -47,7 +47,9 @@ impl NodeCore {
                     Job::Ending => {
                         self.shard.transactions.endings.on_answer(request, answer, &mut turn)
                     }
-                    Job::Due => self.shard.due.on_answer(request, &mut turn),
+                    Job::Due => {
+                        self.shard.due.on_answer(request, &mut turn, &mut self.shard.pacing)
+                    }
                     Job::Sweep => {
                         self.shard.sweeps.on_answer(request, &answer, &mut turn, &self.shard.pacing)
                     }

@@ -308,7 +308,7 @@ impl NodeCore {
                 self.with_fences(now, effects, |fences, turn| fences.on_stored(has_more, turn));
             }
             (CoreTask::Due, StorageAnswer::Due(found)) => {
-                self.shard.due.on_found(found, &mut turn!(self, now, effects));
+                self.shard.due.on_found(found, &mut turn!(self, now, effects), &self.shard.pacing);
                 self.report_retired_tables(now, effects);
             }
             (CoreTask::Flag { from, request, is_active }, answer) => {

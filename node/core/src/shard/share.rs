@@ -38,23 +38,26 @@ pub(crate) enum Work {
     /// Garbage collection, and the cleanup.
     GarbageCollection,
     AntiEntropy,
+    /// The rounds of the due job, of which most delete expired items.
+    Expiry,
 }
 
 impl Work {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Refill,
         Self::Serving,
         Self::Hints,
         Self::Moves,
         Self::GarbageCollection,
         Self::AntiEntropy,
+        Self::Expiry,
     ];
 
     /// The kinds that are active divide the share in the ratio of their weights.
     fn weight(self) -> u64 {
         match self {
             Self::Refill | Self::Serving => 8,
-            Self::Hints | Self::Moves => 4,
+            Self::Hints | Self::Moves | Self::Expiry => 4,
             Self::GarbageCollection | Self::AntiEntropy => 2,
         }
     }

@@ -69,6 +69,9 @@ pub(crate) struct Pending {
     /// Answers of the reads that scans have begun for single keys, with the numbers of their requests.
     pub(crate) scan_answers: VecDeque<(u64, ClientResponse)>,
     pub(crate) own_messages: OwnMessages,
+
+    // With the due job.
+    expiring_writes: usize,
 }
 
 impl Pending {
@@ -221,6 +224,11 @@ impl<'a> Outbox<'a> {
 
     pub(crate) fn closed_time(&mut self) -> &mut ClosedTime {
         &mut self.pending.closed_time
+    }
+
+    /// Number of rounds of clients that have written a value with an expiry to a tracked table, since the due job has last looked.
+    pub(crate) fn expiring_writes(&mut self) -> &mut usize {
+        &mut self.pending.expiring_writes
     }
 
     /// See [`Vigil::keep`].

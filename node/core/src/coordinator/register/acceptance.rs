@@ -89,6 +89,10 @@ impl RegisterOperation {
         self.count_doubts(turn);
         if self.is_tracked {
             self.note_trimmed(latest, lent.back_pressure, turn);
+            let written =
+                next.as_ref().filter(|_| !self.is_of_job).and_then(|it| it.set.versions().last());
+            *turn.outbox.expiring_writes() +=
+                usize::from(written.is_some_and(|it| it.expires.is_some()));
             let value = next.as_ref().and_then(|next| next.value.as_ref());
             self.note_events(next.as_ref().map(|next| &next.set).or(latest), value);
         }

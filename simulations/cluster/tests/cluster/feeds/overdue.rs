@@ -6,11 +6,12 @@ use quoit_core::peer::PeerMessage;
 use quoit_core::tasks::{KeyTask, PeerTask, PutCondition};
 use quoit_core::{Effect, StorageRequest};
 use quoit_protocol::feed::{EventKind, lag_entry};
-use quoit_ring::ConflictPolicy;
+use quoit_protocol::{Expiry, Write};
 use quoit_ring::tracking::Lane;
+use quoit_ring::{ConflictPolicy, TableId};
 
 use super::{Tracked, feed};
-use crate::world::{Put, World, named, node, options, put};
+use crate::world::{Callers, Put, World, key, named, node, options, plain_put_of, put};
 
 impl Tracked {
     /// The lag in the status of each running node.
@@ -130,5 +131,67 @@ fn a_cluster_without_a_tracked_table_searches_no_due_list_and_offers_nothing() {
             } | Effect::ToPeer { message: PeerMessage::Offer(_) | PeerMessage::AskFlag(_), .. }
         );
         assert!(!is_for_feeds, "{effect:?}");
+    }
+}
+
+/// Number of the values that expire together.
+const EXPIRING: usize = 2_000;
+
+/// A table with a feed whose values expire at this moment, and a table without a feed. The disks take 8,000 writes a second, and tell
+/// their cores that requests wait too long.
+fn at_a_mass_expiry() -> (Tracked, TableId) {
+    let mut it = Tracked::new(1, vec![feed(2)]);
+    let other = it.world.table("other", options(ConflictPolicy::Register));
+    it.world.start_sessions();
+    for id in it.world.ids() {
+        let layout = &mut it.world.machine_mut(id).layout;
+        (layout.batch_requests_max, layout.reported_step_us) = (4, Some(10_000));
+    }
+    let at_ms = it.world.get(node(1), other, "k").expect("all nodes run").time.wall().0 + 5_000;
+    let ends_us = it.world.time_us() + 5_000_000;
+    for first in (0..EXPIRING).step_by(100) {
+        let write = |number| Put { expiry: Expiry::AtMs(at_ms), ..put(named(number), "v") };
+        let send = |number| it.world.send_put(node(1), it.table, write(number));
+        for request in (first..first + 100).map(send).collect::<Vec<_>>() {
+            it.world.written(request).expect("all nodes run");
+        }
+    }
+    it.world.run_us(ends_us - it.world.time_us());
+    (it, other)
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn a_mass_expiry_leaves_most_of_the_time_to_clients() {
+    let (mut it, other) = at_a_mass_expiry();
+    let mut callers = Callers::new(4, 0, move |number| plain_put_of(other, &number.to_string()));
+    let done_in = |milliseconds| {
+        callers.run_ms(&mut it.world, milliseconds);
+        callers.finish(&mut it.world).done
+    };
+    // The due job begins a second after the expiry.
+    let [before, _, beside] = [1_000, 500, 1_000].map(done_in);
+    assert!(before > 500 && 4 * beside >= 3 * before, "{before} puts a second, then {beside}");
+    it.world.run_ms(20_000);
+    assert_eq!((it.stored_events().len(), it.lags_ms()), (2 * EXPIRING, vec![0; 3]));
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn expiry_keeps_up_with_clients_that_write_values_which_expire() {
+    for (expiry, keeps_up) in [(Expiry::AfterMs(60_000), true), (Expiry::Never, false)] {
+        let (mut it, _) = at_a_mass_expiry();
+        let table = it.table;
+        let mut callers = Callers::new(24, 0, move |number| {
+            let key = key(&number.to_string());
+            Write::new(table, key, Some("v".into()), Bytes::new(), expiry, false).into()
+        });
+        // The due job begins a second after the expiry, with its next search.
+        it.world.run_ms(1_400);
+        callers.run_ms(&mut it.world, 800);
+        let sets = it.world.sets(node(1), table);
+        let deleted = sets.iter().filter(|(_, set)| set.value_bytes() == 0).count();
+        let written = callers.seen.done;
+        assert_eq!(deleted >= written, keeps_up, "{expiry:?}: {deleted} for {written} writes");
     }
 }
