@@ -1,7 +1,7 @@
 //! The state of an operation that has not completed yet.
 
 use quoit_protocol::change::ChangeId;
-use quoit_protocol::{ClientRequest, Failure, Stage, WriteId};
+use quoit_protocol::{Failure, Stage, WriteId};
 use quoit_ring::{Epoch, HybridTime, NodeId, Token, VnodeIndex};
 
 use crate::idempotent::Reform;
@@ -26,9 +26,7 @@ const SILENCE_US_MIN: u64 = 1_000_000;
 /// longer.
 const OVERLOAD_WAIT_DIVISOR: u64 = 10;
 /// These leave their time divided by this number for their last attempt. A later one would end as unknown.
-const LAST_ATTEMPT_DIVISOR: u64 = 5;
-/// The same for a transaction, which takes several rounds.
-const LAST_CALL_DIVISOR: u64 = 2;
+const LAST_ATTEMPT_DIVISOR: u64 = 2;
 
 /// What an operation waits for. Its deadline ends each of these states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,11 +205,9 @@ impl Pending {
     /// Until when the operation may wait for overloaded nodes.
     pub(crate) fn overload_deadline(&self) -> Instant {
         let whole = self.operation.deadline.since_us(self.submitted);
-        let is_call = matches!(self.operation.request.message, ClientRequest::Transact(_));
         self.submitted.plus_us(match self.is_repeatable_write() {
             // The outcome is unknown already, so another attempt can only help.
             true if self.uncertain > 0 => whole,
-            true if is_call => whole - whole / LAST_CALL_DIVISOR,
             true => whole - whole / LAST_ATTEMPT_DIVISOR,
             false => whole / OVERLOAD_WAIT_DIVISOR,
         })

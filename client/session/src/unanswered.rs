@@ -22,11 +22,11 @@ impl Session {
         id: OperationId,
         effects: &mut Vec<Effect>,
     ) {
-        if !self.operations[&id].operation.request.is_hedged() {
-            return self.leave_silent_node(now, id, effects);
-        }
         if let Some(until) = self.queued_until(id).filter(|until| *until > now) {
             return self.set_operation_timer(id, until);
+        }
+        if !self.operations[&id].operation.request.is_hedged() {
+            return self.leave_silent_node(now, id, effects);
         }
         if let Some(&request) = self.operations[&id].open.last() {
             self.note_unanswered(now, request);
@@ -44,18 +44,15 @@ impl Session {
         }
     }
 
-    /// Until when a large write counts as waiting behind others, because its node keeps answering. A hedge would lengthen the queues.
+    /// Until when an attempt counts as waiting behind others, because its node keeps answering: if it is a large write, or if other
+    /// operations find no node with room. A second attempt would lengthen the queues, and the first one would stay uncertain.
     fn queued_until(&self, id: OperationId) -> Option<Instant> {
         let pending = &self.operations[&id];
-        let ClientRequest::Write(Write { value: Some(value), .. }) =
-            &pending.operation.request.message
-        else {
-            return None;
-        };
+        let is_large = matches!(&pending.operation.request.message,
+            ClientRequest::Write(Write { value: Some(value), .. }) if value.len() > SHARED_STREAM_BODY_BYTES_MAX);
         let node = self.attempts.get(pending.open.last()?)?.node;
         let answered_at = self.peers.nodes.get(&node)?.waits_since;
-        (value.len() > SHARED_STREAM_BODY_BYTES_MAX)
-            .then(|| answered_at.plus_us(pending.hedge_after_us()))
+        (is_large || self.queued > 0).then(|| answered_at.plus_us(pending.hedge_after_us()))
     }
 
     /// Notes in the trail that an attempt has no answer, and puts its node last if the attempt is old.

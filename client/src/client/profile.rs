@@ -195,8 +195,8 @@ impl RetryPolicy {
     /// - A second node is asked if the first has not answered within a third of the timeout, or within one second.
     ///   A change in a `register` table and the creation of a table go to another node after half of the timeout, but
     ///   not before one second.
-    /// - If the nodes are overloaded, the request waits for up to a tenth of the timeout; an idempotent write waits
-    ///   for four fifths, and a transaction for half of it.
+    /// - If the nodes are overloaded, the request waits for up to a tenth of the timeout; an idempotent write or a
+    ///   transaction waits for half of it.
     /// - A request leaves a node that was killed or paused within 300 ms. A write that cannot be repeated ends as
     ///   unknown within a second.
     pub fn new() -> Self {

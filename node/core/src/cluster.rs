@@ -11,6 +11,7 @@ pub mod liveness;
 mod outages;
 pub mod quorum;
 pub mod record;
+pub(crate) mod remoteness;
 pub(crate) mod wall_clocks;
 
 use bytes::Bytes;
@@ -63,11 +64,17 @@ pub(crate) struct Process {
     pub(crate) resumed: Option<Instant>,
     /// Whether a [`StorageRequest::Durable`](crate::StorageRequest::Durable) is unanswered. Pings report its result.
     pub(crate) durable_asked: bool,
-    /// Whether the last commits of this shard were slow.
+    /// Whether the last commits of this shard were slow, or the present one is.
     pub(crate) is_disk_slow: bool,
+    pub(crate) remoteness: remoteness::Remoteness,
 }
 
 impl Process {
+    /// Whether the disk, the processor or the links of this shard are slow.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_disk_slow || self.remoteness.is_remote
+    }
+
     /// When the process has last continued after a pause, which may be now. Pings that are long overdue show a pause.
     pub(crate) fn last_resumed(&self, now: Instant) -> Option<Instant> {
         const OVERDUE_MS: u64 = 1_000;
@@ -92,6 +99,7 @@ impl Cluster {
             resumed: None,
             durable_asked: false,
             is_disk_slow: false,
+            remoteness: remoteness::Remoteness::default(),
         };
         let liveness = Liveness::default();
         Self {

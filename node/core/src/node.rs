@@ -224,7 +224,7 @@ impl NodeCore {
         }
         match event {
             Event::Client { connection, request, message, rights } => {
-                self.on_request((connection, request), message, rights, now, effects);
+                self.on_arrival((connection, request), message, rights, now, effects);
             }
             Event::ClientClosed { connection } => {
                 self.on_client_closed(connection, now, effects);
@@ -264,7 +264,10 @@ impl NodeCore {
         self.finish_event(now, effects);
         let disk_watch = &mut self.shard.pending.storage.disk_watch;
         disk_watch.measure(now.instant);
-        self.cluster.process.is_disk_slow = disk_watch.slow_ms().is_some();
+        self.cluster.process.is_disk_slow = disk_watch.is_behind(now.instant);
+        if self.cluster.judge_remoteness(now.instant) {
+            self.send_pings(now, effects);
+        }
     }
 
     /// Reports finished exchanges and transfers (all data that a peer held of a virtual node is durable here) to

@@ -204,7 +204,6 @@ impl Turn<'_> {
                 self.outbox.pending.costly.on_answered(
                     (connection, request),
                     &response,
-                    &self.outbox.pending.vigil,
                     self.now.instant,
                 );
                 // After the quota is charged, because the whole value was read.

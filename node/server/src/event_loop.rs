@@ -291,9 +291,11 @@ impl EventLoop {
         for Arrived { inbound, at } in batch.messages.drain(..) {
             let event = match *inbound {
                 Inbound::Peer { from, request, message } => {
+                    let arrival = self.clock.instant_of(at);
                     if message.trace().is_some() {
-                        self.core.note_arrival(self.clock.instant_of(at));
+                        self.core.note_arrival(arrival);
                     }
+                    self.core.note_peer_wait(now.instant.0.saturating_sub(arrival.0), now);
                     Event::Peer { from, request, message }
                 }
                 Inbound::Client { connection, request, mut message } => {

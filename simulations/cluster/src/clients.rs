@@ -242,11 +242,12 @@ impl SimulatedCluster {
         let mut frame = BytesMut::new();
         message.put(request, &mut frame);
         let connection = entry.connection;
-        self.queue.push(at_us, Event::ToNode { connection, frame });
+        self.queue.push(at_us, Event::ToNode { at_us, connection, frame });
     }
 
     pub(crate) fn on_request(
         &mut self,
+        arrived_us: u64,
         connection: ConnectionId,
         frame: BytesMut,
         watcher: &mut dyn Watcher,
@@ -270,6 +271,12 @@ impl SimulatedCluster {
         let process = self.machines[node].running();
         let vnode = message.head().map(|head| head.vnode).filter(|_| client.is_multiple_of(2));
         let shard = vnode.map_or(process.first(), |it| process.of_vnode(it)).core.shard();
+        // A paused process does not see when its requests have arrived.
+        if self.machines[node].event_us > 0 && message.head().is_some() {
+            let (now, waited_us) =
+                (self.machines[node].now(self.time_us), self.time_us - arrived_us);
+            self.shard_mut(At { node, shard }).core.note_wait(waited_us, now);
+        }
         self.handle(At { node, shard }, self.request_event(request, message), watcher);
     }
 

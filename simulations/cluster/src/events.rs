@@ -19,6 +19,7 @@ pub(crate) enum Event {
     /// `number` tells which of the successive connections on the way it is. Direction 0 goes from the dialler to the acceptor,
     /// 1 back.
     Deliver {
+        at_us: u64,
         way: Way,
         number: u64,
         direction: u8,
@@ -42,12 +43,13 @@ pub(crate) enum Event {
         life: u64,
         task: Task,
     },
-    /// The planned end of a pause.
+    /// The planned end of a pause, or the end of an event on a slow processor.
     Wake {
         node: u16,
     },
     /// A client's request arrives at a node.
     ToNode {
+        at_us: u64,
         connection: ConnectionId,
         frame: BytesMut,
     },
@@ -80,6 +82,8 @@ pub(crate) enum Task {
     Tick,
     /// A read of the disk is finished.
     Read(Box<(Tag, StorageRequest, Option<quoit_core::Instant>)>),
+    /// A slow document reaches the disk.
+    Save(Box<(Tag, StorageRequest)>),
     /// The reads that were held up go on.
     EndSlowReads,
     /// The storage thread takes the next batch.
@@ -142,17 +146,33 @@ impl SimulatedCluster {
             let machine = &mut self.machines[node];
             // A paused process handles nothing. Its events wait in order, also behind events that
             // are still waiting when the pause has ended.
-            if machine.paused_until_us > at_us || !machine.held.is_empty() {
+            let waits = machine.paused_until_us.max(machine.busy_until_us) > at_us
+                || !machine.held.is_empty()
+                || !machine.backlog.is_empty();
+            let is_slow = machine.event_us > 0 || !machine.backlog.is_empty();
+            if waits && is_slow && matches!(event, Event::Deliver { .. }) {
+                return machine.backlog.push_back(event);
+            } else if waits {
                 return machine.held.push_back(event);
             }
+            self.occupy(node, &event);
         }
         self.dispatch(event, watcher);
     }
 
+    /// Keeps a slow processor busy for an event. Most ticks have become needless, and are free.
+    fn occupy(&mut self, node: usize, event: &Event) {
+        let machine = &mut self.machines[node];
+        if machine.event_us > 0 && !matches!(event, Event::InProcess { task: Task::Tick, .. }) {
+            machine.busy_until_us = self.time_us + machine.event_us;
+            self.queue.push(machine.busy_until_us, Event::Wake { node: node as u16 });
+        }
+    }
+
     fn dispatch(&mut self, event: Event, watcher: &mut dyn Watcher) {
         match event {
-            Event::Deliver { way, number, direction, frame } => {
-                self.deliver(way, number, direction, frame, watcher);
+            Event::Deliver { at_us, way, number, direction, frame } => {
+                self.deliver(way, number, direction, (frame, at_us), watcher);
             }
             Event::Dial(way) => self.on_dial(way),
             Event::Noticed { way, number } => self.on_noticed(way, number),
@@ -163,7 +183,9 @@ impl SimulatedCluster {
                 }
             }
             Event::Wake { node } => self.wake(node.into(), watcher),
-            Event::ToNode { connection, frame } => self.on_request(connection, frame, watcher),
+            Event::ToNode { at_us, connection, frame } => {
+                self.on_request(at_us, connection, frame, watcher);
+            }
             Event::ToClient { connection, frame } => self.on_response(connection, frame, watcher),
             Event::ClientTick { client } => self.on_client_tick(client.into(), watcher),
             Event::ClientOpened { client, link } => {
@@ -196,6 +218,7 @@ impl SimulatedCluster {
                 }
             }
             Task::Read(asked) => self.on_read(at, *asked, watcher),
+            Task::Save(asked) => self.ask_writer(at, asked.0, asked.1, None),
             Task::EndSlowReads => self.end_slow_reads(at, self.time_us, watcher),
             Task::Work => self.work(at, watcher),
             Task::Commit => self.commit(at, watcher),
@@ -212,10 +235,13 @@ impl SimulatedCluster {
         self.machines[node].paused_until_us > self.time_us
     }
 
-    /// Handles the events that have waited during a pause.
+    /// Handles the events that have waited, as far as the processor is free.
     pub(crate) fn wake(&mut self, node: usize, watcher: &mut dyn Watcher) {
         if !self.is_paused(node) {
-            while let Some(event) = self.machines[node].held.pop_front() {
+            while self.machines[node].busy_until_us <= self.time_us
+                && let Some(event) = self.machines[node].take_waiting()
+            {
+                self.occupy(node, &event);
                 self.dispatch(event, watcher);
             }
         }

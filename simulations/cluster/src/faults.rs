@@ -41,6 +41,12 @@ pub enum Fault {
     StrobeClock { node: usize, by_ms: i64 },
     /// Syncs take longer.
     SlowDisk { node: usize, more_us: u64 },
+    /// Each read of a shard's disk, and each write, takes this time. Reads wait for each other, and so do writes.
+    WeakDisk { node: usize, request_us: u64 },
+    /// The saving of each document, such as the cluster record, takes longer. The log is not concerned.
+    SlowDocuments { node: usize, more_us: u64 },
+    /// A process needs this time for each message and each other task, and they wait for each other.
+    SlowProcessor { node: usize, event_us: u64 },
     /// Commits do not return. Counted.
     HangDisk { node: usize },
     /// The data directory of a shard, which is one of several, fails. The shard stops soon, and is stopped at each start. A machine
@@ -91,6 +97,9 @@ impl SimulatedCluster {
             Fault::JumpClock { node, by_ms } => self.machines[node].jumped_ms = by_ms,
             Fault::StrobeClock { node, by_ms } => self.machines[node].strobe_ms = by_ms,
             Fault::SlowDisk { node, more_us } => self.machines[node].more_sync_us = more_us,
+            Fault::WeakDisk { node, request_us } => self.machines[node].request_us = request_us,
+            Fault::SlowDocuments { node, more_us } => self.machines[node].document_us = more_us,
+            Fault::SlowProcessor { node, event_us } => self.machines[node].event_us = event_us,
             Fault::HangDisk { node } => self.machines[node].hangs += 1,
             Fault::FailDirectory { at } => self.fail_directory(at),
             Fault::SlowReads => self.slow_reads += 1,
@@ -115,6 +124,9 @@ impl SimulatedCluster {
             Fault::JumpClock { node, .. } => self.machines[node].jumped_ms = 0,
             Fault::StrobeClock { node, .. } => self.machines[node].strobe_ms = 0,
             Fault::SlowDisk { node, .. } => self.machines[node].more_sync_us = 0,
+            Fault::WeakDisk { node, .. } => self.machines[node].request_us = 0,
+            Fault::SlowDocuments { node, .. } => self.machines[node].document_us = 0,
+            Fault::SlowProcessor { node, .. } => self.machines[node].event_us = 0,
             Fault::HangDisk { node } => self.machines[node].hangs -= 1,
             Fault::FailDirectory { at } => self.machines[at.node].failed = None,
             Fault::SlowReads => self.slow_reads -= 1,

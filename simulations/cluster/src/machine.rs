@@ -34,6 +34,14 @@ pub struct Machine {
     pub(crate) strobe_ms: i64,
     /// Additional duration of an fsync on a slow disk.
     pub(crate) more_sync_us: u64,
+    /// Duration of each request on a weak disk.
+    pub(crate) request_us: u64,
+    /// Additional duration of the saving of a document.
+    pub(crate) document_us: u64,
+    /// Duration of each event on a slow processor.
+    pub(crate) event_us: u64,
+    /// Until when the processor is busy with the last event.
+    pub(crate) busy_until_us: u64,
     /// Number of faults that keep writes to the disk from returning.
     pub(crate) hangs: u32,
     /// Number of faults that keep clients away.
@@ -41,8 +49,12 @@ pub struct Machine {
     /// Whether the power fails during the next commit.
     pub(crate) tears: bool,
     pub(crate) paused_until_us: u64,
-    /// Events that wait for the end of a pause, in order.
+    /// Events that wait for the end of a pause or for a slow processor, in order.
     pub(crate) held: VecDeque<Event>,
+    /// The messages of peers that wait for a slow processor. As in a real node, other events do not wait behind them.
+    pub(crate) backlog: VecDeque<Event>,
+    /// Whether the backlog has the next turn.
+    is_turn_of_backlog: bool,
     pub(crate) starts: u64,
     /// A power failure changes this id, and a crash of the process does not.
     pub(crate) boot: BootId,
@@ -108,13 +120,29 @@ impl Machine {
             jumped_ms: 0,
             strobe_ms: 0,
             more_sync_us: 0,
+            request_us: 0,
+            document_us: 0,
+            event_us: 0,
+            busy_until_us: 0,
             hangs: 0,
             client_cuts: 0,
             tears: false,
             paused_until_us: 0,
             held: VecDeque::new(),
+            backlog: VecDeque::new(),
+            is_turn_of_backlog: false,
             starts: 0,
             boot: BootId(1),
+        }
+    }
+
+    /// Takes the next event that waits, from both queues in turn.
+    pub(crate) fn take_waiting(&mut self) -> Option<Event> {
+        self.is_turn_of_backlog = !self.is_turn_of_backlog;
+        if self.is_turn_of_backlog {
+            self.backlog.pop_front().or_else(|| self.held.pop_front())
+        } else {
+            self.held.pop_front().or_else(|| self.backlog.pop_front())
         }
     }
 

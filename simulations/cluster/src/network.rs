@@ -248,7 +248,8 @@ impl SimulatedCluster {
             *arrived_us = at_us;
         }
         let number = dial.number;
-        self.queue.push(at_us, Event::Deliver { way, number, direction: direction as u8, frame });
+        self.queue
+            .push(at_us, Event::Deliver { at_us, way, number, direction: direction as u8, frame });
     }
 
     /// Gives an arriving message to the core of its receiver.
@@ -257,7 +258,7 @@ impl SimulatedCluster {
         way: Way,
         number: u64,
         direction: u8,
-        frame: BytesMut,
+        (frame, arrived_us): (BytesMut, u64),
         watcher: &mut dyn Watcher,
     ) {
         let (from, to) = way.ends(direction.into());
@@ -275,6 +276,10 @@ impl SimulatedCluster {
             self.network.echoes.on_delivered((from, to), frame.request, &message);
         }
         watcher.on_delivered((from, at), frame.request, &message);
+        if self.machines[to].event_us > 0 {
+            let (now, waited_us) = (self.machines[to].now(self.time_us), self.time_us - arrived_us);
+            self.shard_mut(at).core.note_peer_wait(waited_us, now);
+        }
         let event = CoreEvent::Peer { from: node_id(from), request: frame.request, message };
         self.handle(at, event, watcher);
     }

@@ -81,6 +81,7 @@ impl SimulatedCluster {
         machine.tears = false;
         machine.paused_until_us = 0;
         machine.held.clear();
+        machine.backlog.clear();
         if power {
             machine.stores.iter().for_each(|store| store.disk.crash());
             machine.boot.0 += 1;

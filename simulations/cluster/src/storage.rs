@@ -15,6 +15,8 @@ const WAKE_US: u64 = 5;
 const MAINTENANCE_US: u64 = 50_000;
 /// Interval at which a commit finds out whether its disk still hangs.
 const HANG_US: u64 = 100_000;
+/// Maximum number of requests in a batch of a weak disk. Like a real batch, it is a small part of what the disk writes in a second.
+const WEAK_BATCH_MAX: usize = 8;
 /// Pause after a failed flush.
 const FAILURE_PAUSE_US: u64 = 1_000_000;
 
@@ -31,13 +33,21 @@ impl SimulatedCluster {
             return self.begin_slow_read(at, tag, request);
         }
         let machine = &mut self.machines[at.node];
-        let read_us = machine.layout.read_us;
+        let (now_us, read_us) = (self.time_us, machine.layout.read_us);
+        let (request_us, document_us) = (machine.request_us, machine.document_us);
+        let until_us = until.map_or(u64::MAX, |until| machine.when(until));
         let worker = &mut machine.running_mut().shards[at.shard.index()].worker;
-        if !request.is_read() {
-            worker.waiting.push((tag, request, until));
-            if !std::mem::replace(&mut worker.busy, true) {
-                self.schedule_task(WAKE_US, at, Task::Work);
-            }
+        if request.is_document() && (document_us > 0 || worker.documents_until_us >= Some(now_us)) {
+            let at_us = worker.documents_until_us.unwrap_or(0).max(now_us) + document_us;
+            worker.documents_until_us = Some(at_us);
+            self.schedule_task(at_us - now_us, at, Task::Save(Box::new((tag, request))));
+        } else if !request.is_read() {
+            self.ask_writer(at, tag, request, until);
+        } else if request_us > 0 {
+            let begins_us = worker.reads_until_us.max(now_us);
+            worker.reads_until_us = begins_us + if begins_us > until_us { 0 } else { request_us };
+            let delay_us = worker.reads_until_us - now_us;
+            self.schedule_task(delay_us, at, Task::Read(Box::new((tag, request, until))));
         } else if read_us == 0 {
             // The core is still being served, so it gets the answer after the remaining effects.
             let answer = request.read(&worker.reader);
@@ -45,6 +55,27 @@ impl SimulatedCluster {
         } else {
             let delay_us = read_us / 2 + machine.latency.below(read_us);
             self.schedule_task(delay_us, at, Task::Read(Box::new((tag, request, until))));
+        }
+    }
+
+    /// Adds a request to the next batch.
+    pub(crate) fn ask_writer(
+        &mut self,
+        at: At,
+        tag: Tag,
+        request: StorageRequest,
+        until: Option<Instant>,
+    ) {
+        let is_weak = self.machines[at.node].request_us > 0;
+        let worker = &mut self.shard_mut(at).worker;
+        // A real node saves documents in a thread of their own, so they do not wait for the long queue of a weak disk.
+        let place = match is_weak && request.is_document() {
+            true => worker.waiting.iter().rposition(|it| it.1.is_document()).map_or(0, |it| it + 1),
+            false => worker.waiting.len(),
+        };
+        worker.waiting.insert(place, (tag, request, until));
+        if !std::mem::replace(&mut worker.busy, true) {
+            self.schedule_task(WAKE_US, at, Task::Work);
         }
     }
 
@@ -71,11 +102,14 @@ impl SimulatedCluster {
         let machine = &mut self.machines[at.node];
         let (sync_us, requests_max) = (machine.layout.sync_us, machine.layout.batch_requests_max);
         let sync_us = sync_us / 2 + machine.latency.below(sync_us) + machine.more_sync_us;
-        let now = machine.now(self.time_us);
+        let (now, request_us) = (machine.now(self.time_us), machine.request_us);
+        let requests_max =
+            if request_us > 0 { requests_max.min(WEAK_BATCH_MAX) } else { requests_max };
         let shard = &mut machine.running_mut().shards[at.shard.index()];
         shard.worker.shed(now.instant, || shard.core.expired(now));
+        let writes_us = shard.worker.waiting.len().min(requests_max) as u64 * request_us;
         let prepared = shard.worker.prepare(requests_max, now.instant);
-        self.schedule_task(sync_us, at, Task::Commit);
+        self.schedule_task(sync_us + writes_us, at, Task::Commit);
         for (tag, answer) in prepared {
             self.handle(at, CoreEvent::Storage { tag, answer }, watcher);
         }

@@ -31,6 +31,10 @@ pub struct Worker {
     pub(crate) waiting: Vec<(Tag, StorageRequest, Option<Instant>)>,
     /// The reads that are held up.
     pub(crate) slow_reads: Vec<SlowRead>,
+    /// When a weak disk has finished all its reads.
+    pub(crate) reads_until_us: u64,
+    /// When the last slow document reaches the disk. Later ones come no earlier.
+    pub(crate) documents_until_us: Option<u64>,
     /// The batch that is being committed.
     batch: Vec<Stored>,
     /// Whether a batch is scheduled or being committed.
@@ -124,6 +128,8 @@ impl Worker {
             maintainer: opened.maintainer,
             waiting: Vec::new(),
             slow_reads: Vec::new(),
+            reads_until_us: 0,
+            documents_until_us: None,
             batch: Vec::new(),
             busy: false,
             maintained: false,

@@ -68,11 +68,7 @@ impl Cluster {
         replicas: impl Iterator<Item = NodeId>,
     ) -> bool {
         let is_slow = |it| {
-            if it == self.own() {
-                self.process.is_disk_slow
-            } else {
-                self.liveness.is_disk_slow(it)
-            }
+            if it == self.own() { self.process.is_slow() } else { self.liveness.is_disk_slow(it) }
         };
         is_slow(node) && is_majority(replicas, |it| self.is_reachable(it) && !is_slow(it))
     }

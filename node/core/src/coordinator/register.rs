@@ -497,7 +497,7 @@ impl RegisterOperation {
             Step::Lease => self.on_lease_late(turn),
             Step::Hold => Progress::Continue,
             Step::Pause => self.begin_attempt(turn, lent),
-            Step::Promises | Step::Acceptance => self.repeat(turn, lent),
+            Step::Promises | Step::Acceptance => self.repeat_unless_queued(turn, lent),
         }
     }
 

@@ -526,6 +526,9 @@ impl ScanOperation {
         if self.repetition == Repetition::Waiting {
             return self.repetition.end_pause(self.wake_at, turn);
         }
+        if let Some(at) = turn.outbox.costly().hedge_at(self.parts.origin, turn.instant()) {
+            self.wake_at = self.wake_at.max(at);
+        }
         if turn.instant() >= self.wake_at {
             self.wake_at = self.parts.deadline;
             if self.writing_back && self.parts.policy == ConflictPolicy::Register {

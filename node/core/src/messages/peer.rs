@@ -310,7 +310,7 @@ pub struct Ping {
     pub life: Option<Life>,
     /// What the sender remembers of the receiver's life.
     pub remembered: Option<Life>,
-    /// Whether the sender's disk is slow. Members of the previous release are not told.
+    /// Whether the sender's disk is slow, or its processor or links. Members of the previous release are not told.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_slow: bool,
 }

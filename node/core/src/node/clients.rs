@@ -24,6 +24,22 @@ use crate::time::Now;
 use crate::turn::costly::{Admission, Asked};
 
 impl NodeCore {
+    /// Takes a request from the driver, unless its client is about to give up on it.
+    pub(super) fn on_arrival(
+        &mut self,
+        client: ClientRequestId,
+        mut message: ClientRequest,
+        rights: Arc<Rights>,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        if self.shard.pending.costly.is_in_time(&mut message) {
+            self.on_request(client, message, rights, now, effects);
+        } else {
+            self.refuse_costly([Asked { client, rights, message }], now, effects);
+        }
+    }
+
     /// Begins a client's request. The client's rights were checked before.
     pub(super) fn on_client(
         &mut self,
@@ -45,6 +61,7 @@ impl NodeCore {
             // A refused request counts too: background work must yield most when clients overload the node.
             self.shard.pacing.foreground.note(now.instant);
             let refused = self.node_refusal(now).or_else(|| self.connection_refusal(connection));
+            let refused = refused.or_else(|| self.cluster.remoteness_refusal());
             let refused = refused.or_else(|| self.share_refusal(&rights, now));
             let refused = refused.or_else(|| self.table_refusal(head.table, &message));
             let refused = refused.or_else(|| self.quota_refusal(client, &message, &rights, now));
@@ -85,7 +102,7 @@ impl NodeCore {
         for Asked { client, message, .. } in refused {
             let (what, unknown) = match message {
                 ClientRequest::Transact(it) => ("transactions", it.is_repeated && it.writes()),
-                _ => ("reads with large answers", false),
+                _ => ("requests of this kind", false),
             };
             let reason = format!(
                 "this node has as many {what} in progress as it can finish in time: try again later"

@@ -33,6 +33,7 @@ impl NodeCore {
             self.save_refill_rate(now, effects);
         }
         self.send_pings(now, effects);
+        self.probe_links(now, effects);
         self.with_fences(now, effects, |fences, turn| fences.keep_up(turn));
         self.share_record(now, effects);
     }

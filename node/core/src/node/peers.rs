@@ -89,6 +89,7 @@ impl NodeCore {
                     .pending
                     .vigil
                     .on_echo(from, now.instant.ms_since(Instant(probe.sent_us)));
+                self.follow_echo(from, now.instant.ms_since(Instant(probe.sent_us)));
             }
             PeerMessage::AskFences(asked) => {
                 self.adopt_peer_time(asked.time, now);
@@ -322,8 +323,7 @@ impl NodeCore {
             epoch: self.cluster.consensus.epoch(),
             life: self.cluster.continuity.life(),
             remembered: self.cluster.continuity.life_of(to),
-            is_disk_slow: self.cluster.process.is_disk_slow
-                && !self.cluster.liveness.is_previous(to),
+            is_disk_slow: self.cluster.process.is_slow() && !self.cluster.liveness.is_previous(to),
         };
         effects.push(Effect::ToPeer { to, request: 0, message: message.into() });
     }

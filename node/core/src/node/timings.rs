@@ -16,7 +16,9 @@ impl NodeCore {
         let (Spent::Read { waited_us, took_us }
         | Spent::Write { waited_us, merged_us: took_us, .. }) = spent;
         let work = match tag {
-            Tag::Operation(_) | Tag::Peer { .. } => return self.note_wait(waited_us, now),
+            Tag::Operation(_) | Tag::Peer { .. } => {
+                return self.shard.pacing.share.on_wait(waited_us, now.instant);
+            }
             Tag::Exchange(_) if self.shard.anti_entropy.is_refilling() => {
                 self.shard.pacing.share.on_refill(now.instant);
                 Work::Refill
@@ -43,8 +45,16 @@ impl NodeCore {
         self.observer.delays.note_round_trips(round_trips_ms);
     }
 
-    /// Reports how long a request of a client has waited in a queue of this node.
+    /// Reports how long a request of a client has waited in a queue of this node. Call this just before the request is passed to
+    /// [`NodeCore::handle`], which deducts the wait from its time limit.
     pub fn note_wait(&mut self, waited_us: u64, now: Now) {
         self.shard.pacing.share.on_wait(waited_us, now.instant);
+        self.shard.pending.costly.held_ms = waited_us / 1_000;
+    }
+
+    /// Reports how long a message of a peer has waited for the event loop. Call this just before the message is passed to
+    /// [`NodeCore::handle`].
+    pub fn note_peer_wait(&mut self, waited_us: u64, now: Now) {
+        self.cluster.process.remoteness.on_wait(waited_us / 1_000, now.instant);
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use quoit_ring::NodeId;
 
 use super::{NodeCore, turn};
+use crate::cluster::remoteness::LATE_MS;
 use crate::event::{Effect, Effects};
 use crate::messages::peer::Probe;
 use crate::time::Now;
@@ -28,6 +29,21 @@ impl NodeCore {
                 });
             }
             self.shard.register_keys.intents.on_peer_lost(node, &mut turn!(self, now, effects));
+        }
+    }
+
+    /// Passes the round trip of a probe to those who judge distances.
+    pub(super) fn follow_echo(&mut self, from: NodeId, round_trip_ms: u64) {
+        let pending = &mut self.shard.pending;
+        pending.costly.on_round_trip(pending.vigil.longest_round_trip_ms());
+        self.cluster.process.remoteness.on_echo(from, round_trip_ms);
+    }
+
+    /// Measures the links while they may be slow. Call this once a second.
+    pub(super) fn probe_links(&mut self, now: Now, effects: &mut Effects) {
+        let slowest_ms = std::mem::take(&mut self.shard.pending.costly.slowest_ms);
+        if slowest_ms >= LATE_MS || self.cluster.process.remoteness.is_remote {
+            self.cluster.near_peers().for_each(|peer| self.probe(peer, now, effects));
         }
     }
 

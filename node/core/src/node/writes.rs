@@ -167,7 +167,8 @@ impl NodeCore {
         order.retain(|node| turn.cluster.is_reachable(*node));
         // Two owners in a datacenter that is removed would pass the write back and forth.
         order.retain(|node| !is_handed_over || !closed.contains(node));
-        order.sort_by_key(|node| (avoided.contains(node), closed.contains(node)));
+        let is_slow = |node: &NodeId| turn.cluster.liveness.is_disk_slow(*node);
+        order.sort_by_key(|node| (avoided.contains(node), closed.contains(node), is_slow(node)));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {
                 tally.is_fallback(*node) && turn.cluster.is_reachable(*node) && may_coordinate(node)

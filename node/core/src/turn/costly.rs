@@ -1,44 +1,58 @@
-//! Admission of the requests whose number says little about their cost: reads with large answers, and transactions.
+//! Admission of requests by their cost, so that the requests in progress end in time however many more are offered.
 //!
-//! Each kind has a pool. A request that finds its pool used up waits in a queue, before any work is done for it. The queues are bounded by
-//! waiting time, and what exceeds that is refused as not done.
+//! Each kind of request has a [`Pool`]. A request that finds its pool used up waits in a queue, before any work is done for it. The queues
+//! are bounded by waiting time, and what exceeds that is refused as not done.
 //!
-//! - **Reads** take the size of their answer. That is not known beforehand, so the table's recent answers stand for it.
-//! - **Transactions** take their number of keys. This pool follows the node's speed: it grows while calls are quicker than
-//!   [`CALL_MS`], and shrinks while they are slower. A call that took much longer would lose its keys to others, and its client would repeat it.
+//! - **Reads and writes** have pools for each table and level, so requests that wait for a slow replica keep out no others.
+//! - **Reads with large answers** share a pool, and a limit for the bytes of these. The size of an answer is not known beforehand, so the
+//!   table's recent answers stand for it.
+//! - **Transactions** share a pool, and take a unit for each key.
+
+mod pool;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use quoit_protocol::facts::Blank;
 use quoit_protocol::rights::Rights;
 use quoit_protocol::{ClientRequest, ClientResponse};
 use quoit_ring::TableId;
 
-use super::vigil::Vigil;
+use self::pool::Pool;
 use crate::cluster::{ClientRequestId, Cluster};
 use crate::event::ConnectionId;
+use crate::messages::operation::Origin;
 use crate::time::Instant;
 
 /// The size of the answers of a table that has had none.
 const UNKNOWN_BYTES: usize = 1 << 20;
-/// Reads whose answers are smaller than the pool divided by this number take nothing, and never wait.
+/// Answers are large if they exceed the limit for all answers divided by this number.
 const SMALL_DIVISOR: usize = 4_096;
 /// Each smaller answer reduces the expected size by one part in this number.
 const DECAY_DIVISOR: usize = 8;
-/// Maximum number of remembered sizes.
-const SIZES_MAX: usize = 4_096;
-/// What a transaction takes beside its keys, for its decision.
-const CALL_KEYS: usize = 2;
-/// The smallest pool of transactions, and the first one.
-const KEYS_MIN: usize = 64;
-/// The time that a transaction takes at a node with all the load that it admits.
-const CALL_MS: u64 = 750;
-/// The round trips of a transaction, which come on top. Distance is no load: a smaller pool would make no call quicker.
-const CALL_ROUND_TRIPS: u64 = 6;
+/// Maximum number of remembered sizes, and of pools without a request.
+const KINDS_MAX: usize = 4_096;
+/// A read or write takes one unit, and another one for this number of bytes.
+const UNIT_BYTES: usize = 128 << 10;
+/// The units that a transaction takes beside its keys, for the rounds of its decision.
+const CALL_UNITS: usize = 6;
+/// The time that a request takes when its pool is full. After much longer, its client would repeat it elsewhere.
+const WANTED_MS: u64 = 750;
 /// A queue takes no further request once its first one has waited for this time.
 const STANDING_MS: u64 = 250;
+/// The round trips that come on top of these times: those of a transaction, or those in which a pool grows for a burst. Distance is no
+/// load, so a smaller pool would make no request quicker.
+const ROUND_TRIPS: u64 = 6;
+/// A request needs room that can be finished in its time limit divided by this number.
+const LIMIT_DIVISOR: u32 = 3;
 /// A request waits for its time limit divided by this number.
 const WAIT_DIVISOR: u32 = 4;
+/// A request is refused if the driver's queues have held it for its time limit divided by this number.
+const HELD_DIVISOR: u32 = 2;
+/// A read in a crowded pool hedges after this multiple of the time of the quickest recent one.
+const HEDGE_FACTOR: u64 = 3;
+/// One in this number of reads hedges as early as in an empty pool.
+const HEDGING_ONE_IN: u64 = 17;
 
 /// A request that has not begun.
 #[derive(Debug)]
@@ -55,49 +69,89 @@ pub(crate) enum Admission {
     Refuse(Asked),
 }
 
-/// The two pools of a shard.
+/// The pools of a shard, and their queues.
 #[derive(Debug, Default)]
 pub(crate) struct CostlyRequests {
-    reads: Pool,
-    calls: Pool,
-    /// What each request in progress has taken, and when.
-    taken: BTreeMap<ClientRequestId, (Kind, usize, Instant)>,
+    /// The usual round trip to the most distant peer.
+    round_trip_ms: u64,
+    /// How long the driver's queues have held the request of the next event.
+    pub(crate) held_ms: u64,
+    /// The longest time that a request has taken since this was last reset.
+    pub(crate) slowest_ms: u64,
+    pools: BTreeMap<Kind, Pool>,
+    /// No queue is empty.
+    queues: BTreeMap<Kind, VecDeque<Waiting>>,
+    /// No waiting request is refused before this time.
+    wake_at: Option<Instant>,
+    taken: BTreeMap<ClientRequestId, Taken>,
     /// The expected sizes of answers.
     sizes: BTreeMap<Kind, usize>,
-    /// The size of the pool of transactions beyond [`KEYS_MIN`].
-    further_keys: usize,
+    /// The sum of the expected sizes of the large reads in progress.
+    answers_bytes: usize,
+    /// Number of requests that have begun.
+    begun: u64,
 }
 
+/// Names a pool. The numbers are those of levels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    Get(TableId),
-    Page(TableId),
+    Get(TableId, Option<u16>),
+    Page(TableId, Option<u16>),
+    /// Writes, and reads whose answers say little about their cost.
+    Other(TableId, Option<u16>),
+    LargeRead,
     Call,
 }
 
-#[derive(Debug, Default)]
-struct Pool {
-    used: usize,
-    waiting: VecDeque<Waiting>,
-    /// No waiting request is refused before this time.
-    wake_at: Option<Instant>,
+/// What a request needs.
+#[derive(Debug, Clone, Copy)]
+struct Cost {
+    /// Its kind, whatever the size of its answer.
+    kind: Kind,
+    units: usize,
+    /// The expected size of a large answer; 0 for others.
+    answer_bytes: usize,
+    limit_ms: u32,
+}
+
+/// A request in progress.
+#[derive(Debug)]
+struct Taken {
+    pool: Kind,
+    cost: Cost,
+    since: Instant,
+    may_hedge: bool,
 }
 
 #[derive(Debug)]
 struct Waiting {
     asked: Asked,
-    kind: Kind,
     since: Instant,
     until: Instant,
 }
 
 impl CostlyRequests {
     pub(crate) fn waiting(&self) -> usize {
-        self.reads.waiting.len() + self.calls.waiting.len()
+        self.queues.values().map(VecDeque::len).sum()
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        self.reads.wake_at.into_iter().chain(self.calls.wake_at).min()
+        self.wake_at
+    }
+
+    /// Notes the round trip to the most distant peer. While requests wait, a rise may be due to the load, and is ignored.
+    pub(crate) fn on_round_trip(&mut self, round_trip_ms: u64) {
+        if self.queues.is_empty() || round_trip_ms < self.round_trip_ms {
+            self.round_trip_ms = round_trip_ms;
+        }
+    }
+
+    /// Deducts [`Self::held_ms`] from the time limit of a request that has just come. Returns whether enough is left to begin it.
+    pub(crate) fn is_in_time(&mut self, message: &mut ClientRequest) -> bool {
+        let held_ms = std::mem::take(&mut self.held_ms);
+        held_ms == 0
+            || deduct(message, held_ms)
+                .is_none_or(|limit_ms| held_ms <= (limit_ms / HELD_DIVISOR).into())
     }
 
     /// Decides about a new request. `None` if it waits.
@@ -107,39 +161,43 @@ impl CostlyRequests {
         cluster: &Cluster,
         now: Instant,
     ) -> Option<Admission> {
-        let Some((kind, deadline_ms)) = Kind::of(&asked.message) else {
+        let Some(cost) = self.cost(&asked.message, cluster) else {
             return Some(Admission::Begin(asked));
         };
-        let cost = self.cost(kind, &asked.message, cluster);
-        let first_since = self.pool(kind).waiting.front().map(|first| first.since);
-        if cost == 0 || first_since.is_none() && self.has_room(kind, cost, cluster) {
-            return Some(self.begin(asked, kind, cost, now));
+        let pool = if cost.answer_bytes > 0 { Kind::LargeRead } else { cost.kind };
+        match self.queues.get(&pool).and_then(VecDeque::front) {
+            None if self.has_room(pool, cost, cluster, now) => {
+                return Some(self.begin(asked, pool, cost, now));
+            }
+            Some(first) if now.ms_since(first.since) >= STANDING_MS + self.distance_ms() => {
+                return Some(Admission::Refuse(asked));
+            }
+            None | Some(_) => {}
         }
-        if first_since.is_some_and(|since| now.ms_since(since) >= STANDING_MS) {
-            return Some(Admission::Refuse(asked));
-        }
-        let wait_ms = deadline_ms.min(cluster.config.deadline_ms_max) / WAIT_DIVISOR;
-        let (pool, until) = (self.pool(kind), now.plus_ms(wait_ms.into()));
-        pool.wake_at = Some(pool.wake_at.map_or(until, |at| at.min(until)));
-        pool.waiting.push_back(Waiting { asked, kind, since: now, until });
+        let until = now.plus_ms((cost.limit_ms / WAIT_DIVISOR).into());
+        self.wake_at = Some(self.wake_at.map_or(until, |at| at.min(until)));
+        self.queues.entry(pool).or_default().push_back(Waiting { asked, since: now, until });
         None
     }
 
     /// Removes the first request of a queue if its pool has room now. The time that it has waited is deducted from its time limit.
     pub(crate) fn take_ready(&mut self, cluster: &Cluster, now: Instant) -> Option<Admission> {
-        let firsts = [&self.reads, &self.calls].map(|pool| {
-            pool.waiting.front().map(|it| (it.kind, self.cost(it.kind, &it.asked.message, cluster)))
-        });
-        let mut firsts = firsts.into_iter().flatten();
-        let (kind, cost) = firsts.find(|(kind, cost)| self.has_room(*kind, *cost, cluster))?;
-        let pool = self.pool(kind);
-        let Waiting { mut asked, since, .. } = pool.waiting.pop_front()?;
-        pool.wake_at = pool.wake_at.filter(|_| !pool.waiting.is_empty());
-        if let quoit_protocol::facts::Blank::Head(head) = asked.message.blank() {
-            let waited_ms = u32::try_from(now.ms_since(since)).unwrap_or(u32::MAX);
-            head.deadline_ms = head.deadline_ms.saturating_sub(waited_ms);
+        let (pool, cost) = self.queues.iter().find_map(|(pool, queue)| {
+            let cost = self.cost(&queue.front()?.asked.message, cluster)?;
+            self.has_room(*pool, cost, cluster, now).then_some((*pool, cost))
+        })?;
+        let queue = self.queues.get_mut(&pool)?;
+        let Waiting { mut asked, since, until } = queue.pop_front()?;
+        if queue.is_empty() {
+            self.queues.remove(&pool);
+            self.wake_at = self.wake_at.filter(|_| !self.queues.is_empty());
         }
-        Some(self.begin(asked, kind, cost, now))
+        // After a pause of the process, answers come before the tick that would refuse the request.
+        if until < now {
+            return Some(Admission::Refuse(asked));
+        }
+        deduct(&mut asked.message, now.ms_since(since));
+        Some(self.begin(asked, pool, cost, now))
     }
 
     /// Takes the requests that have waited for too long.
@@ -154,12 +212,13 @@ impl CostlyRequests {
 
     fn take_if(&mut self, is_taken: impl Fn(&Waiting) -> bool) -> Vec<Asked> {
         let mut taken = Vec::new();
-        for pool in [&mut self.reads, &mut self.calls] {
-            let (gone, staying): (VecDeque<_>, _) = pool.waiting.drain(..).partition(&is_taken);
-            pool.wake_at = staying.iter().map(|it| it.until).min();
-            pool.waiting = staying;
+        self.queues.retain(|_, queue| {
+            let (gone, staying): (VecDeque<_>, _) = queue.drain(..).partition(&is_taken);
             taken.extend(gone.into_iter().map(|it| it.asked));
-        }
+            *queue = staying;
+            !queue.is_empty()
+        });
+        self.wake_at = self.queues.values().flatten().map(|it| it.until).min();
         taken
     }
 
@@ -168,83 +227,112 @@ impl CostlyRequests {
         &mut self,
         client: ClientRequestId,
         response: &ClientResponse,
-        vigil: &Vigil,
         now: Instant,
     ) {
-        let Some((kind, cost, since)) = self.taken.remove(&client) else { return };
-        let is_done = !matches!(response, ClientResponse::Failure(_));
-        match kind {
-            Kind::Call => self.resize_calls(cost, now.ms_since(since), is_done, vigil),
-            Kind::Get(_) | Kind::Page(_) if !is_done => {}
-            Kind::Get(_) | Kind::Page(_) => {
-                if self.sizes.len() >= SIZES_MAX {
-                    self.sizes.clear();
-                }
-                let expected = self.sizes.entry(kind).or_default();
-                *expected = response.step_size(0).max(*expected - *expected / DECAY_DIVISOR);
+        let Some(taken) = self.taken.remove(&client) else { return };
+        self.slowest_ms = self.slowest_ms.max(now.ms_since(taken.since));
+        let wanted_ms = self.wanted_ms();
+        let pool = self.release(client, &taken);
+        if matches!(response, ClientResponse::Failure(_)) {
+            return;
+        }
+        pool.on_done(taken.cost.units, taken.since, wanted_ms, now);
+        if let Kind::Get(..) | Kind::Page(..) = taken.cost.kind {
+            if self.sizes.len() >= KINDS_MAX {
+                self.sizes.clear();
             }
-        }
-        self.pool(kind).used -= cost;
-    }
-
-    /// If all calls in the pool take the same time, their ends change its size by the factor that leads to [`CALL_MS`], but at most double it.
-    fn resize_calls(&mut self, cost: usize, took_ms: u64, is_done: bool, vigil: &Vigil) {
-        let wanted_ms = CALL_MS + CALL_ROUND_TRIPS * vigil.longest_round_trip_ms();
-        let fitting = (cost * wanted_ms as usize / took_ms.max(1) as usize).min(2 * cost);
-        // A pool that is not needed proves nothing about a larger one.
-        let is_needed =
-            !self.calls.waiting.is_empty() || 2 * self.calls.used >= KEYS_MIN + self.further_keys;
-        if fitting < cost || is_done && is_needed {
-            self.further_keys = (self.further_keys + fitting).saturating_sub(cost);
+            let expected = self.sizes.entry(taken.cost.kind).or_default();
+            *expected = response.step_size(0).max(*expected - *expected / DECAY_DIVISOR);
         }
     }
 
-    fn begin(&mut self, asked: Asked, kind: Kind, cost: usize, now: Instant) -> Admission {
+    /// Until when a read asks no further replica, because all replicas are busy: hedges would only add to their work. A few reads hedge
+    /// all the same. If one of these ends soon, a single replica is slow, and all reads hedge again.
+    pub(crate) fn hedge_at(&self, origin: Origin, now: Instant) -> Option<Instant> {
+        let Origin::Client { connection, request } = origin else { return None };
+        let taken = self.taken.get(&(connection, request)).filter(|it| !it.may_hedge)?;
+        let quickest_ms = self.pools.get(&taken.pool)?.quickest_ms(self.wanted_ms(), now)?;
+        Some(taken.since.plus_ms(HEDGE_FACTOR * quickest_ms)).filter(|at| *at > now)
+    }
+
+    fn begin(&mut self, asked: Asked, pool: Kind, cost: Cost, now: Instant) -> Admission {
+        self.begun += 1;
+        let taken =
+            Taken { pool, cost, since: now, may_hedge: self.begun.is_multiple_of(HEDGING_ONE_IN) };
         // A faulty client may use the number of a request twice.
-        if let Some((kind, cost, _)) = self.taken.insert(asked.client, (kind, cost, now)) {
-            self.pool(kind).used -= cost;
+        if let Some(earlier) = self.taken.insert(asked.client, taken) {
+            self.release(asked.client, &earlier);
         }
-        self.pool(kind).used += cost;
+        if self.pools.len() >= KINDS_MAX + self.taken.len() {
+            self.pools.retain(|_, pool| !pool.is_empty());
+        }
+        let wanted_ms = self.wanted_ms();
+        self.pools.entry(pool).or_default().begin(asked.client, cost.units, wanted_ms, now);
+        self.answers_bytes += cost.answer_bytes;
         Admission::Begin(asked)
     }
 
-    fn cost(&self, kind: Kind, message: &ClientRequest, cluster: &Cluster) -> usize {
-        if let ClientRequest::Transact(transact) = message {
-            return transact.steps.len() + CALL_KEYS;
-        }
-        let bytes = self.sizes.get(&kind).copied().unwrap_or(UNKNOWN_BYTES);
-        if bytes > cluster.config.answers_bytes_max / SMALL_DIVISOR { bytes } else { 0 }
+    fn release(&mut self, client: ClientRequestId, taken: &Taken) -> &mut Pool {
+        self.answers_bytes -= taken.cost.answer_bytes;
+        let pool = self.pools.entry(taken.pool).or_default();
+        pool.end(client, taken.since);
+        pool
     }
 
-    /// A request that is larger than its pool begins once it is alone.
-    fn has_room(&self, kind: Kind, cost: usize, cluster: &Cluster) -> bool {
-        let (used, size) = match kind {
-            Kind::Call => (self.calls.used, KEYS_MIN + self.further_keys),
-            Kind::Get(_) | Kind::Page(_) => (self.reads.used, cluster.config.answers_bytes_max),
-        };
-        used == 0 || cost == 0 || used + cost <= size
-    }
-
-    fn pool(&mut self, kind: Kind) -> &mut Pool {
-        if kind == Kind::Call { &mut self.calls } else { &mut self.reads }
-    }
-}
-
-impl Kind {
-    /// The kind and the time limit of a request. `None` for requests whose answers are small, or whose cost their own size shows.
-    fn of(message: &ClientRequest) -> Option<(Self, u32)> {
+    /// `None` for requests that are no operations on keys, and for watches, which wait on purpose.
+    fn cost(&self, message: &ClientRequest, cluster: &Cluster) -> Option<Cost> {
         let head = message.head()?;
+        let (table, level) = (head.table, head.level.map(u16::from));
+        let limit_ms = head.deadline_ms.min(cluster.config.deadline_ms_max);
         let kind = match message {
-            ClientRequest::Transact(_) => Self::Call,
-            ClientRequest::Get(_) => Self::Get(head.table),
+            ClientRequest::ReadLane(_) => return None,
+            ClientRequest::Transact(transact) => {
+                let units = transact.steps.len() + CALL_UNITS;
+                return Some(Cost { kind: Kind::Call, units, answer_bytes: 0, limit_ms });
+            }
+            ClientRequest::Get(_) => Kind::Get(table, level),
             ClientRequest::Scan(_)
             | ClientRequest::ScanDescending(_)
             | ClientRequest::QueryIndex(_)
             | ClientRequest::Export(_)
             | ClientRequest::ExportIndex(_)
-            | ClientRequest::ExportSpan(_) => Self::Page(head.table),
-            _ => return None,
+            | ClientRequest::ExportSpan(_) => Kind::Page(table, level),
+            _ => {
+                let mut bytes = 0;
+                message.measure(&mut |_, part_bytes| bytes += part_bytes);
+                let (kind, units) = (Kind::Other(table, level), 1 + bytes / UNIT_BYTES);
+                return Some(Cost { kind, units, answer_bytes: 0, limit_ms });
+            }
         };
-        Some((kind, head.deadline_ms))
+        let known = self.sizes.get(&kind).copied();
+        let bytes = known.unwrap_or(UNKNOWN_BYTES);
+        let is_large = bytes > cluster.config.answers_bytes_max / SMALL_DIVISOR;
+        let units = 1 + known.unwrap_or(0) / UNIT_BYTES;
+        Some(Cost { kind, units, answer_bytes: if is_large { bytes } else { 0 }, limit_ms })
     }
+
+    /// A read whose answer alone exceeds the limit for answers begins once it is the only large one.
+    fn has_room(&self, pool: Kind, cost: Cost, cluster: &Cluster, now: Instant) -> bool {
+        let fits = cost.answer_bytes == 0
+            || self.answers_bytes == 0
+            || self.answers_bytes + cost.answer_bytes <= cluster.config.answers_bytes_max;
+        let allowed_ms = u64::from(cost.limit_ms / LIMIT_DIVISOR) + self.distance_ms();
+        let pool = self.pools.get(&pool);
+        fits && pool.is_none_or(|pool| pool.has_room(cost.units, allowed_ms, self.wanted_ms(), now))
+    }
+
+    fn wanted_ms(&self) -> u64 {
+        WANTED_MS + self.distance_ms()
+    }
+
+    fn distance_ms(&self) -> u64 {
+        ROUND_TRIPS * self.round_trip_ms
+    }
+}
+
+/// Shortens the time limit of an operation on keys, and returns the former one.
+fn deduct(message: &mut ClientRequest, waited_ms: u64) -> Option<u32> {
+    let Blank::Head(head) = message.blank() else { return None };
+    let left_ms = head.deadline_ms.saturating_sub(u32::try_from(waited_ms).unwrap_or(u32::MAX));
+    Some(std::mem::replace(&mut head.deadline_ms, left_ms))
 }

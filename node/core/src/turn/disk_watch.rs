@@ -12,6 +12,8 @@ use crate::time::Instant;
 const CHECKS_MAX: u8 = 4;
 /// Duration from which a commit is slow.
 const SLOW_MS: u64 = 250;
+/// Time in the queue of the thread from which on the disk does not keep up. Admission keeps that of a busy node shorter.
+const QUEUED_MS: u64 = 1_500;
 /// Number of slow commits in a row from which the disk counts as slow.
 const SLOW_COMMITS_MIN: u8 = 3;
 
@@ -41,12 +43,16 @@ impl DiskSpace {
 pub(crate) struct DiskWatch {
     /// An unanswered request to the thread that writes.
     watched: Option<Tag>,
+    /// Since when that request is unanswered, and how long the one before has taken, in milliseconds.
+    queued: (Option<Instant>, u64),
     /// Number of checks since that request, or since the last answer of the thread.
     checks: u8,
     /// Since when this node waits for the next answer of the thread.
     waits_since: Option<Instant>,
     /// Whether the present event has such an answer, and whether that is for a change.
     answer: Option<bool>,
+    /// Whether the present event has the answer of the watched request.
+    has_ended: bool,
     /// Number of slow commits in a row, and the duration of the last one in milliseconds.
     slow: (u8, u64),
 }
@@ -66,6 +72,7 @@ impl DiskWatch {
             StorageAnswer::Prepared(_) | StorageAnswer::Found(_) => {}
             _ if self.watched == Some(tag) => {
                 self.watched = None;
+                self.has_ended = true;
                 self.on_progress(answer);
             }
             // The watched request waits in a long queue, but the disk works.
@@ -97,6 +104,10 @@ impl DiskWatch {
                 _ => {}
             }
         }
+        if std::mem::take(&mut self.has_ended) {
+            self.queued = (None, self.queued.0.map_or(0, |since| now.ms_since(since)));
+        }
+        self.queued.0 = self.watched.and(self.queued.0.or(Some(now)));
         self.waits_since = self.watched.and(self.waits_since.or(Some(now)));
     }
 
@@ -104,6 +115,15 @@ impl DiskWatch {
     pub(crate) fn slow_ms(&self) -> Option<u64> {
         let (count, took_ms) = self.slow;
         (count >= SLOW_COMMITS_MIN).then_some(took_ms)
+    }
+
+    /// Whether the node should leave its writes to others. One long commit or a long queue is enough for that: a wrong verdict only costs a hop.
+    pub(crate) fn is_behind(&self, now: Instant) -> bool {
+        let waited_ms = self.waits_since.map_or(0, |since| now.ms_since(since));
+        let queued_ms = self.queued.0.map_or(0, |since| now.ms_since(since).max(self.queued.1));
+        self.slow_ms().is_some()
+            || queued_ms >= QUEUED_MS
+            || waited_ms.max(self.slow.1) >= 2 * SLOW_MS
     }
 
     /// Call this once a second.

@@ -236,6 +236,11 @@ impl<'a> Outbox<'a> {
         self.pending.vigil.keep(now);
     }
 
+    /// The requests of clients that are in progress.
+    pub(crate) fn costly(&self) -> &CostlyRequests {
+        &self.pending.costly
+    }
+
     /// The peers that owe an answer.
     pub(crate) fn silences(&self) -> &Silences {
         &self.pending.silences

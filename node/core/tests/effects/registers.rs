@@ -230,11 +230,16 @@ fn a_request_that_has_waited_until_its_deadline_is_certainly_not_done() {
 fn the_number_of_requests_that_wait_for_one_key_is_limited() {
     let mut bench = Bench::new(ConflictPolicy::Register);
     let write = write_of(&bench, 1);
-    bench.ask(0, write.clone());
+    // Another level has another pool, so all requests reach the key.
+    let mut first = write.clone();
+    first.head.level = Some(Level::Quorum);
+    bench.ask(0, first);
     for request in 1..=64 {
         assert_eq!(bench.ask(request, write.clone()), []);
     }
-    let answers = answers(&bench.ask(65, write));
+    let mut last = write;
+    last.head.level = Some(Level::Quorum);
+    let answers = answers(&bench.ask(65, last));
     let [(65, ClientResponse::Failure(failure))] = &answers[..] else { panic!("{answers:?}") };
     assert!(!failure.unknown && failure.code == FailureCode::Overloaded, "{failure:?}");
 }

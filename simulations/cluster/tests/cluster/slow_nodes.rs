@@ -1,14 +1,14 @@
 //! One slow replica of three fails no request, also while the cluster record changes.
 
 use quoit_protocol::delays::Delayed;
-use quoit_protocol::{ClientRequest, TableChange};
+use quoit_protocol::{ClientRequest, ClientResponse, TableChange};
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, TableId};
 
 use crate::closings::often;
 use crate::membership::change_member;
 use crate::world::{
-    Callers, World, addition_of, get_of, member, node, options, plain_put_of, transaction_of,
+    Callers, World, addition_of, get_of, member, node, options, plain_put_of, put, transaction_of,
 };
 
 /// Three nodes with tables of two policies, and callers that send them requests of all kinds.
@@ -36,42 +36,79 @@ fn any_request(registers: TableId, latest: TableId, number: u64) -> ClientReques
     }
 }
 
-const SLOWNESSES: [fn(&mut World); 3] = [
-    |world| world.slow_down_disk(node(3), 400),
-    |world| world.slow_down_disk(node(3), 3_000),
-    |world| world.slow_down_links(node(3), 200),
+type Slowness = fn(&mut World);
+
+const SLOWNESSES: [(&str, Slowness); 8] = [
+    ("a sync of 0.4 s", |world| world.slow_down_disk(node(3), 400)),
+    ("a sync of 3 s", |world| world.slow_down_disk(node(3), 3_000)),
+    ("links of 0.2 s", |world| world.slow_down_links(node(3), 200)),
+    ("documents of 0.4 s", |world| world.slow_down_documents(node(3), 400)),
+    ("documents of 3 s", |world| world.slow_down_documents(node(3), 3_000)),
+    ("events of 5 ms", |world| world.slow_down_processor(node(3), 5_000)),
+    ("events of 30 ms", |world| world.slow_down_processor(node(3), 30_000)),
+    ("a disk with 50 requests a second", |world| world.weaken_disk(node(3), 20)),
 ];
+
+/// Plays a story with each of these slownesses. No request may fail in it, and more than `done_min` must be done.
+fn check_each(
+    slownesses: &[(&str, Slowness)],
+    done_min: usize,
+    story: fn(&mut World, &mut Callers),
+) {
+    let mut failed = Vec::new();
+    for (seed, (name, slow_down)) in (1..).zip(slownesses) {
+        let (mut world, mut callers) = busy_world(seed);
+        slow_down(&mut world);
+        story(&mut world, &mut callers);
+        let seen = callers.finish(&mut world);
+        if seen.last_error.is_some() || seen.done <= done_min {
+            failed.push((name, seen));
+        }
+    }
+    assert!(failed.is_empty(), "{failed:?}");
+}
 
 #[test]
 fn one_slow_node_fails_no_request_while_tables_are_created() {
-    for (seed, slow_down) in (1..).zip(SLOWNESSES) {
-        let (mut world, mut callers) = busy_world(seed);
-        slow_down(&mut world);
-        callers.run_ms(&mut world, 2_000);
+    check_each(&SLOWNESSES, 400, |world, callers| {
+        callers.run_ms(world, 2_000);
         for name in ["a", "b", "c", "d"].map(str::to_owned) {
             let options = options(ConflictPolicy::Latest);
             world.change_tables(node(1), TableChange::Create { name, options });
-            callers.run_ms(&mut world, 2_000);
+            callers.run_ms(world, 2_000);
         }
-        let seen = callers.finish(&mut world);
-        assert!(seen.last_error.is_none() && seen.done > 200, "slowness {seed}: {seen:?}");
-    }
+    });
+}
+
+fn join_a_node(world: &mut World, callers: &mut Callers) {
+    callers.run_ms(world, 10_000);
+    change_member(world, Staged::Join(member(node(4), "d")));
+    world.add(node(4), node(1));
+    let before = world.core(node(1)).epoch();
+    callers.run_ms(world, 20_000);
+    assert!(world.core(node(1)).epoch() > before, "the moves go on");
 }
 
 #[test]
 fn one_slow_node_fails_no_request_while_another_node_joins() {
-    for (seed, slow_down) in (1..).zip(SLOWNESSES) {
-        let (mut world, mut callers) = busy_world(seed);
-        slow_down(&mut world);
-        callers.run_ms(&mut world, 10_000);
-        change_member(&mut world, Staged::Join(member(node(4), "d")));
-        world.add(node(4), node(1));
-        let before = world.core(node(1)).epoch();
-        callers.run_ms(&mut world, 20_000);
-        let seen = callers.finish(&mut world);
-        assert!(seen.last_error.is_none() && seen.done > 500, "slowness {seed}: {seen:?}");
-        assert!(world.core(node(1)).epoch() > before, "slowness {seed}: the moves go on");
-    }
+    check_each(&SLOWNESSES[..3], 1_000, join_a_node);
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn slow_records_or_a_slow_processor_fail_no_request_while_another_node_joins() {
+    check_each(&SLOWNESSES[3..], 1_000, join_a_node);
+}
+
+#[test]
+fn a_node_passes_writes_on_while_its_first_slow_sync_lasts() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    world.slow_down_disk(node(3), 3_000);
+    world.put(node(1), table, put("first", "v")).expect("two disks are well");
+    world.run_ms(1_600);
+    let request = world.send_put(node(3), table, put("second", "v"));
+    world.run_ms(100);
+    assert!(matches!(world.answer(request), Some(ClientResponse::Written(_))));
 }
 
 #[test]

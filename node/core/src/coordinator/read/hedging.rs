@@ -7,6 +7,10 @@ use crate::turn::Turn;
 impl ReadOperation {
     /// Asks more replicas, or writes back to more of them, because those that were asked are slow.
     pub(super) fn hedge(&mut self, turn: &mut Turn<'_>) {
+        if let Some(at) = turn.outbox.costly().hedge_at(self.origin, turn.instant()) {
+            self.wake_at = at;
+            return;
+        }
         self.wake_at = self.deadline;
         turn.observer.counters.hedged_reads += 1;
         let ask_all_at = self.began.plus_ms(turn.cluster.patience_ms(&self.tally));

@@ -18,6 +18,9 @@ use crate::messages::peer::PeerHead;
 use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::turn::Turn;
 
+/// The age of an attempt from which on it no longer waits for busy disks.
+const QUEUED_MS_MAX: u64 = 750;
+
 impl RegisterOperation {
     /// Begins an attempt under the record in force: draws a ballot, and takes the first step.
     pub(super) fn begin_attempt(
@@ -209,6 +212,22 @@ impl RegisterOperation {
     pub(super) fn limit_wait(&mut self, turn: &Turn<'_>) {
         let patience_ms = u64::from(self.attempt) * turn.cluster.patience_ms(&self.tally);
         self.wake_at.get_or_insert(turn.instant().plus_ms(patience_ms));
+    }
+
+    /// The time of [`Self::limit_wait`] is over. While a replica follows another record and this node's own disk has not answered, the
+    /// disks are busy. A new attempt would queue behind this one, and all rounds together would keep the disks from ever catching up.
+    pub(super) fn repeat_unless_queued(
+        &mut self,
+        turn: &mut Turn<'_>,
+        lent: &mut LentToRound<'_>,
+    ) -> Progress {
+        let waited_ms = turn.instant().ms_since(self.attempt_began);
+        let is_queued = self.is_other_record && self.tally.is_waiting(turn.own());
+        if !is_queued || waited_ms >= QUEUED_MS_MAX {
+            return self.repeat(turn, lent);
+        }
+        self.wake_at = Some(turn.instant().plus_ms(waited_ms.max(1)));
+        Progress::Continue
     }
 
     /// Begins another attempt after a pause, because too many replicas have refused this one. Gives up if another attempt

@@ -14,6 +14,7 @@ impl Tracked {
         let mut it = Self::in_world(world, policy, tracking);
         it.world.move_away(node(2), 125_000);
         it.world.machine_mut(node(3)).layout.datacenter = 2;
+        it.world.measure_distances();
         it
     }
 

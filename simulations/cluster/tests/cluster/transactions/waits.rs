@@ -1,10 +1,11 @@
 //! No request waits for an intent longer than it must, and no load keeps a key held.
 
 use quoit_protocol::FailureCode;
+use quoit_ring::Level;
 
 use super::Bank;
 use super::tries::PATIENT_MS;
-use crate::world::{node, put};
+use crate::world::{Put, node, put};
 
 /// Much more than some rounds take, and much less than any patience.
 const SOON_US: u64 = 300_000;
@@ -71,8 +72,10 @@ fn a_release_enters_the_full_queue_of_its_key() {
     bank.world.run_ms(1_100);
     assert!(bank.commit(&it));
     let at = bank.coordinators("a")[0];
-    let writes: Vec<_> =
-        (0..80).map(|_| bank.world.send_put(at, bank.table, put("a", "plain"))).collect();
+    // Each level has a pool of its own, so all writes reach the key.
+    let write =
+        |number| Put { level: (number >= 40).then_some(Level::Quorum), ..put("a", "plain") };
+    let writes: Vec<_> = (0..80).map(|it| bank.world.send_put(at, bank.table, write(it))).collect();
     bank.release(&it, "a");
     assert_eq!(bank.world.written(writes[79]).map_err(|it| it.code), Err(FailureCode::Overloaded));
     bank.world.written(writes[1]).expect("the key is free");

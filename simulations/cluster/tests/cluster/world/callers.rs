@@ -1,6 +1,7 @@
 //! Load through sessions of the client library: callers that each wait for their answer, and what they have seen.
 
 use std::collections::BTreeMap;
+use std::iter::repeat_n;
 
 use bytes::Bytes;
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
@@ -20,6 +21,10 @@ const TIMEOUT_US: u64 = 5_000_000;
 /// Callers, and the outcomes of their operations.
 pub struct Callers {
     count: usize,
+    /// Number of operations that each caller begins together, and waits for.
+    pub batch: usize,
+    /// Number of operations in progress, for each caller.
+    open: Vec<usize>,
     /// How long each caller pauses after an answer.
     pause_us: u64,
     /// Makes the request with a number.
@@ -48,6 +53,8 @@ impl Callers {
         let (pause_us, make) = (pause_ms * 1_000, Box::new(make));
         Self {
             count,
+            batch: 1,
+            open: vec![0; count],
             pause_us,
             make,
             running: BTreeMap::new(),
@@ -64,7 +71,8 @@ impl Callers {
         }
         for _ in 0..milliseconds {
             let due = self.pausing.partition_point(|(until, _)| *until <= world.time_us());
-            for (_, caller) in self.pausing.drain(..due) {
+            for (_, caller) in self.pausing.drain(..due).flat_map(|it| repeat_n(it, self.batch)) {
+                self.open[caller] += 1;
                 world.next_request += 1;
                 let id = OperationId(world.next_request);
                 self.running.insert(id, (caller, world.time_us()));
@@ -87,7 +95,10 @@ impl Callers {
         world.run_ms(1);
         for (id, outcome) in std::mem::take(&mut world.completed) {
             let (caller, began_us) = self.running.remove(&id).expect("it was submitted");
-            self.pausing.push((world.time_us() + self.pause_us, caller));
+            self.open[caller] -= 1;
+            if self.open[caller] == 0 {
+                self.pausing.push((world.time_us() + self.pause_us, caller));
+            }
             let seen = &mut self.seen;
             seen.slowest_ms = seen.slowest_ms.max((world.time_us() - began_us) / 1_000);
             match &outcome {

@@ -89,6 +89,16 @@ impl World {
     }
 
     /// Connects all running nodes whose links are not cut.
+    /// Renews all connections, so that the nodes know their distances as if these had never changed.
+    pub fn measure_distances(&mut self) {
+        let ids = self.ids();
+        for (at, one) in ids.iter().enumerate() {
+            ids[at + 1..].iter().for_each(|two| self.disconnect(*one, *two));
+        }
+        self.connect_all();
+        self.run_ms(3_000);
+    }
+
     pub fn connect_all(&mut self) {
         let ids = self.ids();
         for from in &ids {

@@ -102,6 +102,21 @@ impl World {
         self.inject(Fault::SlowDisk { node: index_of(id), more_us: milliseconds * 1_000 });
     }
 
+    /// Lets a node's disk do one read and one write in this time.
+    pub fn weaken_disk(&mut self, id: NodeId, milliseconds: u64) {
+        self.inject(Fault::WeakDisk { node: index_of(id), request_us: milliseconds * 1_000 });
+    }
+
+    /// Makes the saving of each record and vote take longer by this time.
+    pub fn slow_down_documents(&mut self, id: NodeId, milliseconds: u64) {
+        self.inject(Fault::SlowDocuments { node: index_of(id), more_us: milliseconds * 1_000 });
+    }
+
+    /// Lets a node need this time for each event.
+    pub fn slow_down_processor(&mut self, id: NodeId, event_us: u64) {
+        self.inject(Fault::SlowProcessor { node: index_of(id), event_us });
+    }
+
     /// Sets the error of a node's wall clock.
     pub fn skew(&mut self, id: NodeId, milliseconds: i64) {
         self.inject(Fault::JumpClock { node: index_of(id), by_ms: milliseconds });
