@@ -146,6 +146,10 @@ Transactions = 20,
     Histories = 6,
     /// Tables are replaced, restored in place, truncated and renamed.
     Names = 6,
+    /// The run ends with one slow member.
+    SlowNodes = 16,
+    /// The run ends with too many callers.
+    Overload = 5,
 }
 
 impl Feature {
@@ -176,6 +180,8 @@ impl Feature {
             Self::Volumes => schedule.extras.volumes.is_some(),
             Self::Histories => schedule.extras.bank.is_some(),
             Self::Names => schedule.extras.stock.is_some(),
+            Self::SlowNodes => schedule.extras.has_slow_node,
+            Self::Overload => schedule.extras.has_overload,
             Self::Quotas => schedule.extras.tenant_rate.is_some(),
             Self::Objects => schedule.extras.objects.is_some(),
             Self::Items => schedule.extras.items.is_some(),

@@ -157,6 +157,8 @@ pub(crate) struct Checks {
     pub(crate) rules: Verdict,
     pub(crate) limits: Verdict,
     pub(crate) outages: Verdict,
+    pub(crate) slow_nodes: Verdict,
+    pub(crate) overload: Verdict,
     pub(crate) restores: Verdict,
     pub(crate) names: Verdict,
     pub(crate) volumes: volumes::VolumeChecks,
@@ -172,7 +174,7 @@ impl Checks {
     }
 
     /// Each invariant with its number, its short form and its result.
-    fn checked(&self) -> [(u8, &'static str, &Verdict); 68] {
+    fn checked(&self) -> [(u8, &'static str, &Verdict); 70] {
         [
             (1, "an acknowledged write is present or superseded", &self.acknowledged),
             (2, "a dot names one write, an actor belongs to one process", &self.dots.verdict),
@@ -270,6 +272,8 @@ impl Checks {
             (68, "keys with a majority are served while others have none", &self.outages),
             (69, "a restore to a point in time is a consistent cut", &self.restores),
             (70, "clients follow a name to another table", &self.names),
+            (71, "one slow node fails no request", &self.slow_nodes),
+            (72, "more callers never mean less work done", &self.overload),
         ]
     }
 

@@ -131,6 +131,10 @@ pub struct Extras {
     pub stock: Option<(u8, Vec<u8>)>,
     /// Whether the run ends with a long outage, in tables of its own.
     pub has_outage: bool,
+    /// Whether the run ends with too many callers, in tables of its own.
+    pub has_overload: bool,
+    /// Whether the run ends with one slow member, in tables of its own.
+    pub has_slow_node: bool,
     /// Whether the first tables are requested at once, and alterations and drops of one moment go to one node.
     pub has_simultaneous_changes: bool,
 }

@@ -34,6 +34,7 @@
 //! - `floors`, `hints`, `learners`, `lists`: what the checkers see when a floor is raised, a hint is
 //!   deleted, a learner counts, or a write is acknowledged;
 //! - `ending`, `quiet`: the final phase, in which the cluster must recover, and then serve all requests;
+//! - `outage`, `strain`: last phases with nodes that stay down, with a slow node, or with too many callers;
 //! - `copies`: whether the copies of all disks together have all data;
 //! - `datacenters`: whether local levels go on while a datacenter is cut off.
 
@@ -74,6 +75,7 @@ mod rescaling;
 mod responses;
 mod shards;
 mod storage;
+mod strain;
 mod tables;
 mod tasks;
 mod tenant;

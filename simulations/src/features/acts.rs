@@ -176,6 +176,11 @@ impl Feature {
     /// Whether one table can have both features.
     pub(super) fn can_meet(self, other: Self) -> bool {
         use Feature::*;
+        // The last phases of a run have tables of their own and no other fault. So they meet only the settings of the nodes.
+        let is_setting = |it| matches!(it, Periodic | Racks | Shards | TimedSteps);
+        if [self, other].iter().any(|it| matches!(it, SlowNodes | Overload)) {
+            return is_setting(self) || is_setting(other);
+        }
         let exclusive = [OneReplica, TwoReplicas, ManyReplicas];
         let kinds = self.kinds_of_tables().zip(other.kinds_of_tables());
         kinds.is_none_or(|(one, other)| one.split(' ').any(|kind| other.contains(kind)))

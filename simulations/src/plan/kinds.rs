@@ -75,11 +75,15 @@ pub enum Kind {
     Histories,
     /// Tables are replaced, restored in place, truncated and renamed under load, while their coordinators are interrupted.
     Names,
+    /// One member is slow, while tables are created or a node joins. Nothing else fails.
+    SlowNodes,
+    /// Far too many callers meet weak disks. Nothing else fails.
+    Overload,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 21] = [
         Self::Expiry,
         Self::Tables,
         Self::LongValues,
@@ -99,6 +103,8 @@ impl Kind {
         Self::Outages,
         Self::Histories,
         Self::Names,
+        Self::SlowNodes,
+        Self::Overload,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -156,6 +162,13 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
             schedule.grow_to(5, &mut random);
             schedule.end_with_outage();
         }
+        Kind::SlowNodes | Kind::Overload => {
+            schedule.rarities = schedule.rarities.with_usual_queues();
+            schedule.extras.has_slow_node = kind == Kind::SlowNodes;
+            schedule.extras.has_overload = kind == Kind::Overload;
+            schedule.rarities.lease_ms = Rarities::default().lease_ms;
+            synchronise_clocks(&mut schedule, &mut random);
+        }
         Kind::Histories | Kind::Names => {
             registers::plan_run(&mut schedule);
             schedule.operations.clear();
@@ -172,14 +185,18 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
 }
 
 impl Schedule {
-    /// Invariant 68 is about light load. Two dozen requests would be overload for the shortest queues. They would also fill four small
-    /// memtables between two flushes, and a simulated node then refuses writes at once, where a real one waits.
     pub(super) fn end_with_outage(&mut self) {
-        let Rarities { operations_max, storage_requests_max, memory_bytes_max, .. } =
-            Rarities::default();
-        self.rarities =
-            Rarities { operations_max, storage_requests_max, memory_bytes_max, ..self.rarities };
+        self.rarities = self.rarities.with_usual_queues();
         self.extras.has_outage = true;
+    }
+}
+
+impl Rarities {
+    /// Invariants 68, 71 and 72 need the usual queues. Two dozen requests would be overload for the shortest ones. They would also fill four
+    /// small memtables between two flushes, and a simulated node then refuses writes at once, where a real one waits.
+    pub(super) fn with_usual_queues(&self) -> Self {
+        let Self { operations_max, storage_requests_max, memory_bytes_max, .. } = Self::default();
+        Self { operations_max, storage_requests_max, memory_bytes_max, ..*self }
     }
 }
 

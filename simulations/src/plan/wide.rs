@@ -154,6 +154,14 @@ pub(super) fn draw(seed: u64) -> Schedule {
             Some(draw_replicas(&run.schedule, &mut run.random("tables of the stock")));
     }
     draw_jobs(&mut run);
+    // These phases must have no second fault. A short lease, or one that a wrong clock has used up, makes each write wait for the disk twice.
+    if run.schedule.rarities == run.schedule.rarities.with_usual_queues()
+        && !run.has(Feature::ShortLeases)
+        && !run.has(Feature::WrongClocks)
+    {
+        run.schedule.extras.has_slow_node = run.has(Feature::SlowNodes);
+        run.schedule.extras.has_overload = run.has(Feature::Overload);
+    }
     run.schedule.put_in_order();
     run.schedule
 }

@@ -172,6 +172,13 @@ impl World {
         if self.schedule.extras.has_outage && !self.checks.is_violated() {
             self.check_outage(cluster);
         }
+        if self.schedule.extras.has_overload && !self.checks.is_violated() {
+            self.check_overload(cluster);
+        }
+        // This is last, because its join need not end.
+        if self.schedule.extras.has_slow_node && !self.checks.is_violated() {
+            self.check_slow_node(cluster);
+        }
     }
 
     /// Gives the repairs that reads have begun two seconds, and up to a minute while slow links carry their values.
