@@ -20,6 +20,8 @@ pub(crate) struct Remoteness {
     backlog_until: Instant,
     /// The peers whose last echo was late.
     late_peers: BTreeSet<NodeId>,
+    /// Whether these are most of the near peers.
+    has_slow_links: bool,
     /// The verdict at the end of the last event.
     pub(crate) is_remote: bool,
 }
@@ -46,18 +48,20 @@ impl Cluster {
         self.consensus.members().filter(move |it| is_near(it) && self.liveness.is_connected(*it))
     }
 
+    /// Call this after each echo, and once a second.
+    pub(crate) fn judge_links(&mut self) {
+        let late_peers = &self.process.remoteness.late_peers;
+        let late = self.near_peers().filter(|it| late_peers.contains(it)).count();
+        // A single late peer may be the slow one itself.
+        self.process.remoteness.has_slow_links = late > 1 && 2 * late > self.near_peers().count();
+    }
+
     /// Call this at the end of each event. Returns whether the shard has just become remote.
     pub(crate) fn judge_remoteness(&mut self, now: Instant) -> bool {
-        let Remoteness { backlog_until, late_peers, is_remote: was_remote } =
-            &self.process.remoteness;
-        // A single late peer may be the slow one itself.
-        let has_slow_links = late_peers.len() > 1
-            && self.near_peers().all(|it| late_peers.contains(&it))
-            && self.near_peers().count() > 1;
-        let is_remote = now < *backlog_until || has_slow_links;
-        let is_new = is_remote && !was_remote;
-        self.process.remoteness.is_remote = is_remote;
-        is_new
+        let signs = &mut self.process.remoteness;
+        let was_remote = signs.is_remote;
+        signs.is_remote = now < signs.backlog_until || signs.has_slow_links;
+        signs.is_remote && !was_remote
     }
 
     /// The failure for the requests of clients, if this shard is remote and most members are not slow.

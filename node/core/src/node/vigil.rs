@@ -37,10 +37,12 @@ impl NodeCore {
         let pending = &mut self.shard.pending;
         pending.costly.on_round_trip(pending.vigil.longest_round_trip_ms());
         self.cluster.process.remoteness.on_echo(from, round_trip_ms);
+        self.cluster.judge_links();
     }
 
     /// Measures the links while they may be slow. Call this once a second.
     pub(super) fn probe_links(&mut self, now: Now, effects: &mut Effects) {
+        self.cluster.judge_links();
         let slowest_ms = std::mem::take(&mut self.shard.pending.costly.slowest_ms);
         if slowest_ms >= LATE_MS || self.cluster.process.remoteness.is_remote {
             self.cluster.near_peers().for_each(|peer| self.probe(peer, now, effects));
