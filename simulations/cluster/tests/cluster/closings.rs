@@ -152,16 +152,21 @@ fn a_datacenter_leaves_and_the_others_have_all_writes() {
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_datacenter_stays_after_all_and_gets_its_seats_and_data_back() {
-    let (mut world, table) = world(3, 256, ConflictPolicy::Latest);
-    let keys = write_keys(&mut world, 1, table, 40, Level::Quorum);
-    begin(&mut world, 1, [4, 5, 6].map(node).map(Staged::Leave).to_vec());
-    world.run_until("some virtual nodes have no owner in the east", |world| {
-        world.record(node(1)).owners.iter().any(|row| row.len() == 3)
-    });
-    world.change_members(node(1), MembersChange::Cancel);
-    let lengths: Vec<usize> = world.record(node(1)).owners.iter().map(Vec::len).collect();
-    assert!(lengths.iter().all(|length| [3, 6].contains(length)), "whole datacenters: {lengths:?}");
-    assert!(lengths.contains(&3) && lengths.contains(&6), "the plan was cancelled half way");
+    // The cancellation competes with the steps of the plan, and with some seeds it comes after the last one.
+    let cancelled_half_way = |seed| {
+        let (mut world, table) = world(seed, 256, ConflictPolicy::Latest);
+        let keys = write_keys(&mut world, 1, table, 40, Level::Quorum);
+        begin(&mut world, 1, [4, 5, 6].map(node).map(Staged::Leave).to_vec());
+        world.run_until("some virtual nodes have no owner in the east", |world| {
+            world.record(node(1)).owners.iter().any(|row| row.len() == 3)
+        });
+        world.change_members(node(1), MembersChange::Cancel);
+        let lengths: Vec<usize> = world.record(node(1)).owners.iter().map(Vec::len).collect();
+        assert!(lengths.iter().all(|it| [3, 6].contains(it)), "whole datacenters: {lengths:?}");
+        (lengths.contains(&3) && lengths.contains(&6)).then_some((world, table, keys))
+    };
+    let (mut world, table, keys) =
+        (3..8).find_map(cancelled_half_way).expect("a plan is cancelled half way");
     begin(&mut world, 1, Vec::new());
     finish(&mut world, 1, |_| {});
     assert!(world.record(node(1)).owners.iter().all(|row| row.len() == 6));

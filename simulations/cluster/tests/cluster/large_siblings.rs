@@ -13,6 +13,9 @@ use crate::world::{Put, World, delete, node, options, put, repair_often};
 /// Maximum size of a message, which has room for two of the long values.
 const MESSAGE_BYTES: usize = 250_000;
 
+/// Nearly the greatest length of a value. An idle node begins two such writes at once.
+pub const CONCURRENT_BYTES: usize = (4 << 20) - 1_000;
+
 fn small_messages(config: &mut CoreConfig) {
     config.message_bytes_max = MESSAGE_BYTES;
 }
@@ -52,7 +55,7 @@ fn write_out_of_line(world: &mut World, table: TableId, letters: [&str; 3]) {
 fn concurrent_large_values_are_read_and_replaced_part_by_part() {
     let (mut world, table) =
         World::with(1, 3, repair_often).and_table(options(ConflictPolicy::Siblings));
-    let value = |number: u64| number.to_string().repeat(4 << 20);
+    let value = |number: u64| number.to_string().repeat(CONCURRENT_BYTES);
     let write = |number| (number, node(1 + number % 3), put("k", &value(number)));
     let requests: Vec<(u64, u64)> = (0..6)
         .map(write)

@@ -1,5 +1,6 @@
 //! Tables with the policy `latest`: the greatest dot wins, whatever the clocks say.
 
+use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{ConflictPolicy, Level, TableOptions};
 
 use crate::world::{Put, World, node, options, put, values};
@@ -15,7 +16,11 @@ fn a_write_that_began_after_another_was_acknowledged_wins_whatever_the_clocks_sa
         for round in 0..12 {
             let writer = node(1 + world.random.below(3));
             let value = format!("v{round}");
-            world.put(writer, table, put("k", &value)).expect("a quorum is up");
+            // A node that has just adopted the fast clock's time refuses writes until it has renewed its lease.
+            let mut attempts = (0..100).map(|_| world.put(writer, table, put("k", &value)));
+            let is_early = |it: &Failure| it.code == FailureCode::NotServing && !it.unknown;
+            let ended = attempts.find(|it| !it.as_ref().is_err_and(is_early));
+            ended.expect("the lease is renewed").expect("a quorum is up");
             let reader = node(1 + world.random.below(3));
             assert_eq!(world.read(reader, table, "k"), [value], "seed {seed}");
         }

@@ -202,7 +202,7 @@ fn siblings_that_are_too_large_for_a_message_move_too() {
     let key = named(0);
     let (vnode, row) = (world.vnode_of(key), world.primaries(table, key));
     let learner = world.outsiders(table, key)[0];
-    let value = |number: usize| number.to_string().repeat(4 << 20);
+    let value = |number: usize| number.to_string().repeat(crate::large_siblings::CONCURRENT_BYTES);
     let requests: Vec<u64> = (0..6)
         .map(|number| world.send_put(row[number % 3], table, put(key, &value(number))))
         .collect();
