@@ -132,7 +132,7 @@ fn encoded_bytes(put: impl FnOnce(&mut BytesMut)) -> f64 {
 fn ping_bytes(record: &ClusterRecord) -> f64 {
     let (wall, life) = (WallTime(1 << 40), Some(Default::default()));
     let ping = Ping {
-        is_disk_slow: false,
+        is_slow: false,
         wall,
         time: HybridTime::at(wall),
         epoch: record.epoch,

@@ -61,14 +61,14 @@ impl Cluster {
         self.is_left_behind(self.own(), self.consensus.members(), now)
     }
 
-    /// Whether a node has a slow disk, and a majority of these replicas can be reached and has not.
-    pub(crate) fn has_slower_disk(
+    /// Whether a node is slow in any way, and a majority of these replicas can be reached and is not.
+    pub(crate) fn is_slower_than_most(
         &self,
         node: NodeId,
         replicas: impl Iterator<Item = NodeId>,
     ) -> bool {
         let is_slow = |it| {
-            if it == self.own() { self.process.is_slow() } else { self.liveness.is_disk_slow(it) }
+            if it == self.own() { self.process.is_slow() } else { self.liveness.is_slow(it) }
         };
         is_slow(node) && is_majority(replicas, |it| self.is_reachable(it) && !is_slow(it))
     }

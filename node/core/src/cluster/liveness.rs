@@ -32,8 +32,8 @@ struct Peer {
     is_previous: bool,
     /// The version of the cluster record that the peer has last announced on this connection; 0 if none.
     epoch: Epoch,
-    /// Whether the peer has last said that its disk is slow.
-    is_disk_slow: bool,
+    /// Whether the peer has last said that its disk, processor or links are slow.
+    is_slow: bool,
     /// Whether gossip suspects that the peer is dead.
     seems_dead: bool,
     /// The peer's wall clock minus this node's monotonic clock, in milliseconds, and when it was read. Unlike a
@@ -110,13 +110,13 @@ impl Liveness {
         self.peers.get(&node).map_or(Epoch(0), |peer| peer.epoch)
     }
 
-    pub(crate) fn set_disk_slow(&mut self, node: NodeId, is_slow: bool) {
-        self.peers.entry(node).or_default().is_disk_slow = is_slow;
+    pub(crate) fn set_slow(&mut self, node: NodeId, is_slow: bool) {
+        self.peers.entry(node).or_default().is_slow = is_slow;
     }
 
-    /// Whether a peer has last said that its disk is slow.
-    pub(crate) fn is_disk_slow(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.is_disk_slow)
+    /// Whether a peer has last said that its disk, processor or links are slow.
+    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.is_slow)
     }
 
     /// Whether a peer ran the previous release when it was last connected.

@@ -67,7 +67,7 @@ impl Cluster {
     /// The failure for the requests of clients, if this shard is remote and most members are not slow.
     pub(crate) fn remoteness_refusal(&self) -> Option<Failure> {
         let is_refused = self.process.remoteness.is_remote
-            && self.has_slower_disk(self.own(), self.consensus.members());
+            && self.is_slower_than_most(self.own(), self.consensus.members());
         is_refused.then(|| {
             not_done(
                 FailureCode::NotServing,

@@ -312,7 +312,7 @@ pub struct Ping {
     pub remembered: Option<Life>,
     /// Whether the sender's disk is slow, or its processor or links. Members of the previous release are not told.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_disk_slow: bool,
+    pub is_slow: bool,
 }
 
 /// Asks whether a peer still runs. Answered at once by [`Echo`]. Members of the previous release do not know it.

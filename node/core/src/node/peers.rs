@@ -303,7 +303,7 @@ impl NodeCore {
         self.cluster.liveness.set_stopped(from, false);
         self.cluster.liveness.on_clock(from, ping.wall, now.instant);
         self.cluster.liveness.on_epoch(from, ping.epoch);
-        self.cluster.liveness.set_disk_slow(from, ping.is_disk_slow);
+        self.cluster.liveness.set_slow(from, ping.is_slow);
         self.cluster.epochs.note(ping.epoch, now.instant);
         if ping.epoch <= self.cluster.consensus.epoch() {
             self.cluster.liveness.on_agreement(from);
@@ -323,7 +323,7 @@ impl NodeCore {
             epoch: self.cluster.consensus.epoch(),
             life: self.cluster.continuity.life(),
             remembered: self.cluster.continuity.life_of(to),
-            is_disk_slow: self.cluster.process.is_slow() && !self.cluster.liveness.is_previous(to),
+            is_slow: self.cluster.process.is_slow() && !self.cluster.liveness.is_previous(to),
         };
         effects.push(Effect::ToPeer { to, request: 0, message: message.into() });
     }

@@ -268,7 +268,7 @@ impl NodeCore {
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
             _ if self.cluster.is_left_behind(*node, nodes.iter().copied(), now.instant) => false,
-            _ if self.cluster.has_slower_disk(*node, nodes.iter().copied()) => false,
+            _ if self.cluster.is_slower_than_most(*node, nodes.iter().copied()) => false,
             true => self.coordination_problem().is_none(),
             false => penalty(*node) == 0 && !self.is_avoided(*node, now),
         };

@@ -79,7 +79,7 @@ impl NodeCore {
         // disk, it could not finish them after a change of the owners.
         let has_stopped = turn.cluster.continuity.stop_reason().is_some();
         let passes_on = (turn.outbox.is_disk_hanging()
-            || turn.cluster.has_slower_disk(own, tally.old_list())
+            || turn.cluster.is_slower_than_most(own, tally.old_list())
             || has_stopped)
             && matches!(origin, Origin::Client { .. })
             && tally.old_list().any(|node| {
@@ -167,7 +167,7 @@ impl NodeCore {
         order.retain(|node| turn.cluster.is_reachable(*node));
         // Two owners in a datacenter that is removed would pass the write back and forth.
         order.retain(|node| !is_handed_over || !closed.contains(node));
-        let is_slow = |node: &NodeId| turn.cluster.liveness.is_disk_slow(*node);
+        let is_slow = |node: &NodeId| turn.cluster.liveness.is_slow(*node);
         order.sort_by_key(|node| (avoided.contains(node), closed.contains(node), is_slow(node)));
         if order.is_empty() && tally.is_sloppy() {
             let may_stand_in = |node: &NodeId| {

@@ -43,7 +43,7 @@ pub const CONTINUITY: Tag = Tag::Core(CoreTask::Continuity);
 
 pub fn ping() -> Ping {
     Ping {
-        is_disk_slow: false,
+        is_slow: false,
         wall: WALL,
         time: HybridTime::ZERO,
         epoch: Epoch(1),

@@ -296,7 +296,7 @@ fn samples() -> Vec<PeerMessage> {
         Box::new(EditForwarded { edited }).into(),
         Stopped {}.into(),
         Ping {
-            is_disk_slow: false,
+            is_slow: false,
             wall: WallTime(8),
             time,
             epoch: Epoch(1),
@@ -391,7 +391,7 @@ fn a_page_with_all_values_is_asked_for_as_in_the_previous_release() {
 #[test]
 fn the_encoding_of_a_ping_does_not_change() {
     let ping = PeerMessage::from(Ping {
-        is_disk_slow: false,
+        is_slow: false,
         wall: WallTime(8),
         time: HybridTime(5),
         epoch: Epoch(1),

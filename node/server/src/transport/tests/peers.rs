@@ -15,7 +15,7 @@ use crate::transport::limits::peer_frame_timeout;
 
 fn ping() -> PeerMessage {
     Ping {
-        is_disk_slow: false,
+        is_slow: false,
         wall: WallTime(1),
         time: HybridTime::default(),
         epoch: Epoch(3),
