@@ -13,6 +13,8 @@ use super::{Invariant, TASKS, Work, expect};
 use crate::world::World;
 
 const INVARIANT: Invariant = |checks| &mut checks.overload;
+/// The kinds of requests that keep the invariant. Writes to `register` tables do not: see the limit in `internals/overload.md`.
+const WORKS: [Work; 5] = [Work::Get, Work::GetRegister, Work::Page, Work::Put, Work::PutSibling];
 /// The numbers of callers in each task, and for how long their requests are counted. The peak is that of the first two loads.
 const LOADS: [(usize, u64); 3] = [(4, 3_000_000), (25, 3_000_000), (250, 10_000_000)];
 /// Time from the beginning of a load until its requests are counted.
@@ -25,13 +27,9 @@ impl World {
         let Some(members) = self.settle(cluster) else { return };
         self.prepare_tables(cluster, INVARIANT);
         let mut random = stream(self.schedule.seed, "overload", 0);
-        let work = Work::ALL[random.below(Work::ALL.len() as u64) as usize];
+        let work = WORKS[random.below(WORKS.len() as u64) as usize];
         // About 125 requests a second can be done. Without admission, the last load would wait beyond its timeout.
-        let request_us = match work {
-            Work::Get | Work::GetRegister | Work::Page | Work::Put | Work::PutSibling => 8_000,
-            Work::PutRegister | Work::Condition => 4_000,
-            Work::Transaction => 1_000,
-        };
+        let request_us = 8_000;
         let faults =
             Vec::from_iter(members.into_iter().map(|node| Fault::WeakDisk { node, request_us }));
         faults.iter().for_each(|fault| cluster.inject(*fault, self));
