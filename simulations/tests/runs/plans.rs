@@ -24,7 +24,7 @@ fn a_datacenter_joins_although_no_owner_has_all_placements() {
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn two_datacenters_join_while_an_owner_is_refilled() {
-    check(110_387, &[Feature::DatacenterJoins, Feature::Register, Feature::LostDisks]);
+    check(110_552, &[Feature::DatacenterJoins, Feature::Register, Feature::LostDisks]);
 }
 
 #[test]
