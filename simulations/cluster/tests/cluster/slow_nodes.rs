@@ -102,10 +102,29 @@ fn slow_records_or_a_slow_processor_fail_no_request_while_another_node_joins() {
 
 #[test]
 fn a_node_passes_writes_on_while_its_first_slow_sync_lasts() {
-    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Siblings));
     world.slow_down_disk(node(3), 3_000);
     world.put(node(1), table, put("first", "v")).expect("two disks are well");
-    world.run_ms(1_600);
+    world.run_ms(700);
+    check_passes_writes_on(&mut world, table);
+}
+
+#[test]
+fn a_node_passes_writes_on_while_its_disk_has_a_long_queue_of_quick_commits() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Siblings));
+    let busy = world.table("busy", options(ConflictPolicy::Latest));
+    world.weaken_disk(node(3), 8);
+    // Twice as many writes as that disk can take.
+    for _ in 0..1_000 {
+        world.send_put(node(1), busy, put("first", "v"));
+        world.run_ms(4);
+    }
+    check_passes_writes_on(&mut world, table);
+}
+
+/// Checks that a put at n3 does not wait for the disk of n3. The coordinator of a `siblings` table would.
+#[track_caller]
+fn check_passes_writes_on(world: &mut World, table: TableId) {
     let request = world.send_put(node(3), table, put("second", "v"));
     world.run_ms(100);
     assert!(matches!(world.answer(request), Some(ClientResponse::Written(_))));
