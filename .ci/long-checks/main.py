@@ -1,7 +1,7 @@
 """Runs the long checks before a release, and prints one table. On two cores they take most of a day.
 
 Ctrl-C interrupts them. The next call continues: it leaves out the pieces that have passed, and repeats those that have failed. The
-results and the logs are in target/long; delete that folder to begin anew, with other seeds. The checks `suite` and `load` need root.
+results and the logs are in target/long; delete that folder to begin anew, with other seeds. The checks `suite`, `load` and `engine` need root.
 """
 
 import argparse
@@ -18,9 +18,14 @@ from journal import Journal
 # The checks of a row run one after the other, and the rows at the same time. The number says how many pieces of a row run at once.
 # Real nodes mostly wait. Meanwhile the simulator gets the rest of the processor.
 CORES = len(os.sched_getaffinity(0))
-ROWS = [(["suite", "tests"], 1), (["load", "fuzz"], 1), (["kinds", "seeds"], CORES)]
+ROWS = [
+    (["suite", "tests"], 1),
+    (["load", "engine", "fuzz"], 1),
+    (["kinds", "seeds"], CORES),
+]
 # It proves the code after the last fix, so it waits until all other checks have passed.
 LAST = "further"
+assert {LAST}.union(*(names for names, _ in ROWS)) == set(CHECKS), "a check has no row"
 # The checks whose programs could not be built in this call. Their earlier results say nothing about the present code.
 unbuilt: set[str] = set()
 
