@@ -557,7 +557,8 @@ mod tests {
             let shown = record_for_clients(&mut answer).unwrap().as_ref().unwrap().for_clients();
             assert_eq!((shown.tables.len(), shown.check_for_clients()), (count, Ok(())));
         }
-        assert_eq!(callers.with_equal_records(callers.informed().collect()).len(), 3);
+        let groups = callers.with_equal_records(callers.informed().collect());
+        assert_eq!(groups.len(), 4, "only a client of this release can get a delta");
         let mut whole = record.clone();
         withhold_unknown(&mut whole);
         assert_eq!((whole.version(), whole.access().quotas.len()), (8, 0));

@@ -66,7 +66,8 @@ fn a_write_refused_for_its_configuration_is_sent_again_under_the_new_record() {
     let mut world = World::connected(3);
     let (id, first) = world.send(put(false));
     let question = sent(world.answer(&first, failure(FailureCode::WrongConfiguration, false)));
-    assert_eq!(question.message, AskRecord::default().into());
+    let known = quoit_protocol::KnownTables::briefly(&record(1, 3));
+    assert_eq!(question.message, AskRecord { known }.into());
     assert_eq!(question.link, first.link);
     let answer = RecordAnswer::new(Some(record(2, 3).into()), HybridTime(10));
     let mut effects = world.answer(&question, Box::new(answer));

@@ -41,7 +41,8 @@ fn a_record_that_the_session_has_is_not_sent_again() {
     let mut world = World::connected(3);
     let absent = || Box::new(RecordAnswer::new(None, HybridTime::ZERO));
     let (id, asked) = world.send(Request::new(AskRecord::default()));
-    assert_eq!(asked.message, AskNewerRecord::new(Epoch(1)).into());
+    let known = quoit_protocol::KnownTables::briefly(&record(1, 3));
+    assert_eq!(asked.message, AskNewerRecord { have: Epoch(1), known }.into());
     let outcome = ended(world.answer(&asked, absent()), id);
     assert_eq!(outcome, Ok(Answer::Record(Arc::new(record(1, 3)))));
 }
