@@ -17,7 +17,10 @@ fn a_write_that_began_after_another_was_acknowledged_wins_whatever_the_clocks_sa
             let writer = node(1 + world.random.below(3));
             let value = format!("v{round}");
             // A node that has just adopted the fast clock's time refuses writes until it has renewed its lease.
-            let mut attempts = (0..100).map(|_| world.put(writer, table, put("k", &value)));
+            let mut attempts = (0..10).map(|pause_ms| {
+                world.run_ms(pause_ms);
+                world.put(writer, table, put("k", &value))
+            });
             let is_early = |it: &Failure| it.code == FailureCode::NotServing && !it.unknown;
             let ended = attempts.find(|it| !it.as_ref().is_err_and(is_early));
             ended.expect("the lease is renewed").expect("a quorum is up");
