@@ -466,7 +466,7 @@ impl ClientBuilder {
     /// ```
     ///
     /// # Errors
-    /// See [`ConnectError`]. Fails after [`ClientBuilder::connect_timeout`], or at once if all contact points
+    /// See [`ConnectError`]. Fails after [`ClientBuilder::connect_timeout`], later if names resolve slowly, or at once if all contact points
     /// refuse the client for good, for example because of its certificate.
     ///
     /// # Panics

@@ -39,7 +39,8 @@ impl Contacts {
         (found, errors)
     }
 
-    /// Like [`Contacts::resolve`], but tries until there is an address, or `timeout` has passed.
+    /// Like [`Contacts::resolve`], but tries until there is an address, or `timeout` has passed. The last try may begin only then, because the
+    /// system's resolver repeats a lost query after 5 s, which is the default timeout too.
     pub(crate) async fn resolve_within(
         &self,
         timeout: Duration,
@@ -47,10 +48,10 @@ impl Contacts {
         let began = Instant::now();
         loop {
             let (found, errors) = self.resolve().await;
-            if !found.is_empty() || began.elapsed() + RESOLVE_INTERVAL >= timeout {
+            if !found.is_empty() || began.elapsed() >= timeout {
                 return (found, errors);
             }
-            sleep(RESOLVE_INTERVAL).await;
+            sleep(RESOLVE_INTERVAL.min(timeout.saturating_sub(began.elapsed()))).await;
         }
     }
 
@@ -78,5 +79,22 @@ impl Contacts {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_default_timeout_outlasts_a_lost_query() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 1));
+        let resolver = NameResolver::new(move |_| {
+            std::thread::sleep(Duration::from_secs(5));
+            Ok(vec![address])
+        });
+        let addresses = vec!["nodes:1".parse().expect("an address")];
+        let found = Contacts { addresses, resolver }.resolve_within(Duration::from_secs(5)).await;
+        assert_eq!(found, (vec![address], Vec::new()));
     }
 }
