@@ -84,6 +84,9 @@ impl<O: Clone> RecordConsensus<O> {
             }
             return;
         }
+        if self.saved_whole.may_have_later(record.epoch) {
+            return;
+        }
         // Clusters that were created with one secret have the same id.
         if self.newest().is_some_and(|newest| newest.ring_key != record.ring_key) {
             let text =
@@ -140,7 +143,7 @@ impl<O: Clone> RecordConsensus<O> {
     ) {
         let Some(record) = self.adopting.pop_front() else { return };
         if result.is_err() {
-            self.saved_whole = SavedWhole::default();
+            self.saved_whole = SavedWhole::after_failure(record.epoch);
         }
         self.save_oldest(effects);
         if let Err(reason) = result {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use quoit_protocol::{KnownTables, RecordDelta};
-use quoit_ring::{ClusterRecord, NodeId};
+use quoit_ring::{ClusterRecord, Epoch, NodeId};
 
 use super::{CHANGES_FILE, RECORD_FILE};
 use crate::messages::document::write_file;
@@ -16,10 +16,21 @@ pub(super) struct SavedWhole {
     tables: KnownTables,
     /// The length of the document, less that of all changes that were saved since.
     bytes_left: usize,
+    /// The epoch of the record whose save has failed last, until another one is saved.
+    failed: Option<Epoch>,
 }
 
 impl SavedWhole {
-    /// The name and the content of the document that holds `record` from now on. If its save fails, begin again with the default.
+    pub(super) fn after_failure(epoch: Epoch) -> Self {
+        Self { failed: Some(epoch), ..Self::default() }
+    }
+
+    /// Whether the disk may have later changes, although their save has failed. They would not fit a whole record of this epoch.
+    pub(super) fn may_have_later(&self, epoch: Epoch) -> bool {
+        self.failed.is_some_and(|failed| epoch < failed)
+    }
+
+    /// The name and the content of the document that holds `record` from now on.
     pub(super) fn document_for(
         &mut self,
         record: &ClusterRecord,
@@ -34,7 +45,11 @@ impl SavedWhole {
             }
         }
         let whole = write_file(record);
-        *self = Self { tables: super::known_to_members(Some(record)), bytes_left: whole.len() };
+        *self = Self {
+            tables: super::known_to_members(Some(record)),
+            bytes_left: whole.len(),
+            failed: None,
+        };
         (RECORD_FILE, whole)
     }
 }

@@ -66,3 +66,14 @@ fn after_a_failed_save_the_next_record_is_saved_whole() {
     let documents = [document_of(8, full), document_of(9, Ok(())), document_of(10, Ok(()))];
     assert_eq!(documents, [RECORD_FILE, RECORD_FILE, CHANGES_FILE]);
 }
+
+#[test]
+fn after_a_failed_save_no_earlier_record_is_saved() {
+    let mut voter = voter_with(&with_tables(7));
+    follow(&mut voter, &with_tables(8));
+    deliver(&mut voter, 2, Box::new(Decided { record: with_tables(10).into() }));
+    voter.on_record_saved(Err("no sync".to_owned()), Instant(0), &mut Effects::new());
+    assert_eq!(deliver(&mut voter, 2, Box::new(Decided { record: with_tables(9).into() })), []);
+    follow(&mut voter, &with_tables(10));
+    assert_eq!(voter.epoch(), Epoch(10));
+}
