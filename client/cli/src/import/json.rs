@@ -42,7 +42,7 @@ pub(crate) fn json_keys(
     })?;
     let repeated = repeated_names(record);
     let find = |name: &str| {
-        // The record is stored whole, so only the names on the path to a key can lose a value.
+        // The record is stored whole, so only a key can lose a value. Any repeated name counts that its path has, at any depth.
         let is_on_path = |it: &&String| format!(".{name}.").contains(&format!(".{it}."));
         if let Some(twice) = repeated.iter().find(is_on_path) {
             return Err(Malformed::RepeatedName(twice.clone()));

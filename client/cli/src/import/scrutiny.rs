@@ -133,12 +133,10 @@ impl Scrutiny {
             _ if self.numbers == self.keys => !has_digit || key.contains(&b' '),
             [first, second, ..] => {
                 let is_word = first.is_ascii_uppercase() && second.is_ascii_lowercase();
-                self.with_digits == self.keys
-                    && !has_digit
-                    && (is_word || key.eq_ignore_ascii_case(b"total"))
+                self.with_digits == self.keys && !has_digit && is_word
             }
         };
-        if is_note && self.keys >= NUMBERS_MIN {
+        if is_note && self.keys >= NUMBERS_MIN || self.keys > 0 && is_footer(key) {
             warnings.judge(Warning::NoNumber, &self.allowed, line, key)?;
         }
         self.keys += 1;
@@ -211,13 +209,26 @@ fn is_in_quotes(text: &str) -> bool {
     )
 }
 
+/// Whether a key is what reports and `psql` write below their rows.
+fn is_footer(key: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(key).to_lowercase();
+    let count = text.strip_prefix('(').and_then(|it| it.split_once(' '));
+    matches!(text.trim_end_matches(':'), "total" | "totals" | "subtotal" | "grand total")
+        || count.is_some_and(|(count, rest)| is_digits(count) && matches!(rest, "row)" | "rows)"))
+}
+
 fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Whether a text is an error value, or a long number whose last digits a spreadsheet left out, such as
-/// 1.23457E+12.
+/// Whether a text is an error value, a name that has become a date, as MARCH1 becomes 1-Mar, or a long number whose last digits a
+/// spreadsheet left out, such as 1.23457E+12.
 fn is_changed_by_spreadsheet(text: &str) -> bool {
+    if let Some((_, month)) =
+        text.split_once('-').filter(|(day, _)| day.len() <= 2 && is_digits(day))
+    {
+        return "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(' ').any(|it| it == month);
+    }
     if text.starts_with('#') {
         let errors = ["#N/A", "#REF!", "#NAME?", "#VALUE!", "#DIV/0!", "#NULL!", "#NUM!"];
         return errors.contains(&text) || text.len() > 1 && text.bytes().all(|byte| byte == b'#');
@@ -248,7 +259,7 @@ mod tests {
             (Warning::Invisible, &["a\u{200b}b", "a\u{1}"]),
             (Warning::Accents, &["Zoe\u{308}"]),
             (Warning::KeyEncoding, &["Zo\u{fffd}"]),
-            (Warning::Spreadsheet, &["1.23E+12", "1,23E+12", "#N/A", "####"]),
+            (Warning::Spreadsheet, &["1.23E+12", "1,23E+12", "#N/A", "####", "1-Mar", "02-Sep"]),
             (Warning::Fraction, &["7.0"]),
             (Warning::Thousands, &["1,001", "1.234.567", "12'000", "999’000"]),
             (
@@ -279,6 +290,8 @@ mod tests {
             "a b",
             "1.5",
             "v1.0",
+            "1-Mar-2026",
+            "7-Mart",
             "#1",
             "C++",
             "Зоя",

@@ -363,6 +363,8 @@ fn titles_totals_and_further_headers_are_no_rows() {
             "line 3: it has the names of the columns",
         ),
         ("Report\nMay\n1;a\n2;b\n3;c\n", "--key 1 --no-header", "line 1: it has another number"),
+        ("ann,5\nbob,6\nGrand Total,11\n", "--key 1", "line 3: it has a word as its key"),
+        ("name\nann\n(1 row)\n", "--header --key name", "line 3: it has a word as its key"),
         ("A1,5\nA2,6\nTotal,11\n", "--key 1", "line 3: it has a word as its key"),
         ("1,5\n2,6\nTotal 2026,11\n", "--key 1", "line 3: it has a word as its key"),
         ("id,n\n--,----\n1,5\n", "--header --key id", "line 2: it has only dashes"),

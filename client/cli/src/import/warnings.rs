@@ -138,7 +138,7 @@ impl Warning {
             Self::NoNumber => (
                 "not_a_number_like_others",
                 odd,
-                "has a word as its key, and the lines before have numbers",
+                "has a word as its key, as a total or a note below the rows has",
                 "if it is a total or a note, remove it",
             ),
             Self::Ruler => {
