@@ -81,7 +81,7 @@ compare --max-time 15 --include-path-regex '/(keys|batch)' "$scratch/items.json"
 "$program" --client "$scratch/data" buckets create photos
 compare --max-time 10 --include-path-regex '/objects' "$scratch/register.json"
 # Requests for tables are compared with the whole document. Only the coverage phase gets a list of possible tags,
-# because there the tool takes `If-None-Match: 0` for valid, although the document's pattern forbids it.
+# because there the tool takes the tag `0` for valid, although the document's pattern forbids it.
 # The answer to a watch has no end, so that route is left to `node/tests/program/http/watch.rs`.
 tables=(--max-time 20 --exclude-path-regex '/(keys|batch|watch|transactions|objects)')
 narrowed "" >"$scratch/tables.json"

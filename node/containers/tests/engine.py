@@ -38,11 +38,11 @@ def start_engine(folders: Folders) -> None:
     """Starts a Podman that shares nothing with that of the host."""
     run("ip", "link", "set", "lo", "up")
     run("mount", "-t", "tmpfs", "none", "/run")
-    for folder in ("/var/tmp", "/var/lib/containers"):
-        own = folders.scratch / Path(folder).name
-        own.mkdir()
-        Path(folder).mkdir(exist_ok=True)
-        run("mount", "--bind", own, folder)
+    shared, own, temporary = Path("/var/lib/containers"), folders.scratch / "containers", folders.scratch / "tmp"
+    for folder in (shared, own, temporary):
+        folder.mkdir(exist_ok=True)
+    run("mount", "--bind", own, shared)
+    os.environ["TMPDIR"] = str(temporary)
     for variable, text in (("CONTAINERS_CONF", CONFIGURATION), ("CONTAINERS_STORAGE_CONF", STORAGE)):
         file = folders.scratch / variable
         file.write_text(text.format(scratch=folders.scratch))
