@@ -101,7 +101,7 @@ impl Session {
             first @ ((false, false), ..) => first,
             first => [first].into_iter().chain(able).min_by_key(|(doubts, ..)| *doubts)?,
         };
-        if pending.is_hedging() || is_watch || peer.has_room() {
+        if pending.is_urgent() || is_watch || peer.has_room() {
             Some(Choice::Send(node, peer.up()?))
         } else {
             Some(Choice::Queue(vec![node]))
@@ -150,7 +150,7 @@ impl Session {
             let link = peer.and_then(Peer::up);
             return link.map_or(Choice::NoNode, |link| Choice::Send(node, link));
         }
-        let ignores_room = pending.is_hedging() || pending.operation.request.is_watch();
+        let ignores_room = pending.is_urgent() || pending.operation.request.is_watch();
         if let Some(node) = pending.prefer
             && let Some(peer) = self.peers.nodes.get(&node)
             && let Some(link) = peer.up()

@@ -232,12 +232,12 @@ impl Pending {
             < self.operation.retry.attempts_max.unwrap_or(ATTEMPTS_MAX + self.throttled_attempts)
     }
 
-    /// Whether the next attempt is a hedge, because an earlier one is still unanswered.
-    ///
-    /// A hedge does not wait for room at an overloaded node: the first node may never answer, and waiting would defeat
-    /// the purpose. Hedges are few, because only a request that a node had room for gets them.
-    pub(crate) fn is_hedging(&self) -> bool {
-        self.phase == Phase::InFlight && !self.open.is_empty()
+    /// Whether the next attempt does not wait for room at an overloaded node: a hedge, whose first node may never answer, or the repetition
+    /// of a change that an attempt may have made. These are few, because only a request that a node had room for gets them.
+    pub(crate) fn is_urgent(&self) -> bool {
+        let is_hedge = self.phase == Phase::InFlight && !self.open.is_empty();
+        let is_in_doubt = self.uncertain > u32::from(self.repeats_operation());
+        is_hedge || is_in_doubt && self.operation.request.is_change()
     }
 
     /// When to ask a second node, with a hedge or a repetition, if the first one is asked at `now` and does not answer.

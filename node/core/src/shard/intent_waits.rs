@@ -293,8 +293,9 @@ impl HeldKey {
 fn must_abort(preparing: &Try, holder: &Try) -> bool {
     // Two calls with one id would abort each other for ever.
     let is_older = preparing.priority < holder.priority && preparing.decision != holder.decision;
-    // A prepare meets its own intent behind a blind write. Its try would wait for itself.
-    is_older || preparing.id == holder.id
+    // A call would wait for itself: behind a blind write, or because the release of its last try has gone to another coordinator.
+    let is_own = preparing.priority == holder.priority && holder.id <= preparing.id;
+    is_older || is_own
 }
 
 /// The failure of a prepare that comes after the end of its try.

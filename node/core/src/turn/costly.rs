@@ -32,7 +32,7 @@ const SMALL_DIVISOR: usize = 4_096;
 const DECAY_DIVISOR: usize = 8;
 /// Maximum number of remembered sizes, and of pools without a request.
 const KINDS_MAX: usize = 4_096;
-/// A read or write takes one unit, and another one for this number of bytes.
+/// A read or write takes a further unit for this number of bytes.
 const UNIT_BYTES: usize = 128 << 10;
 /// The units that a transaction takes beside its keys, for the rounds of its decision.
 const CALL_UNITS: usize = 6;
@@ -43,10 +43,13 @@ const STANDING_MS: u64 = 250;
 /// The round trips that come on top of these times: those of a transaction, or those in which a pool grows for a burst. Distance is no
 /// load, so a smaller pool would make no request quicker.
 const ROUND_TRIPS: u64 = 6;
-/// A request needs room that can be finished in its time limit divided by this number.
-const LIMIT_DIVISOR: u32 = 3;
-/// A request waits for its time limit divided by this number.
-const WAIT_DIVISOR: u32 = 4;
+/// For requests that pass the queues of the disks once.
+const ONE_PASS: Passes = Passes { units: 1, limit_divisor: 3, wait_divisor: 4 };
+/// A plain write that usually passes them once needs three passes if the cluster record changes. All must end within half of the time
+/// limit, when the client turns to another node.
+const CHANGE: Passes = Passes { units: 2, limit_divisor: 12, wait_divisor: 8 };
+/// A transaction always needs many passes, so one round that begins again adds less.
+const TRANSACTION: Passes = Passes { units: 1, limit_divisor: 6, wait_divisor: 4 };
 /// A request is refused if the driver's queues have held it for its time limit divided by this number.
 const HELD_DIVISOR: u32 = 2;
 /// A read in a crowded pool hedges after this multiple of the time of the quickest recent one.
@@ -80,7 +83,7 @@ pub(crate) struct CostlyRequests {
     pub(crate) slowest_ms: u64,
     pools: BTreeMap<Kind, Pool>,
     /// No queue is empty.
-    queues: BTreeMap<Kind, VecDeque<Waiting>>,
+    queues: BTreeMap<(Kind, Precedence), VecDeque<Waiting>>,
     /// No waiting request is refused before this time.
     wake_at: Option<Instant>,
     taken: BTreeMap<ClientRequestId, Taken>,
@@ -103,6 +106,25 @@ enum Kind {
     Call,
 }
 
+/// Each pool has two queues, which are served in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    /// An earlier attempt may have made the change, so a refusal would leave its outcome unknown.
+    Repeated,
+    New,
+}
+
+/// What follows from how often a request passes the queues of the disks.
+#[derive(Debug, Clone, Copy)]
+struct Passes {
+    /// The units for each key.
+    units: usize,
+    /// The request needs room that can be finished in its time limit divided by this number.
+    limit_divisor: u32,
+    /// It waits for its time limit divided by this number.
+    wait_divisor: u32,
+}
+
 /// What a request needs.
 #[derive(Debug, Clone, Copy)]
 struct Cost {
@@ -112,6 +134,7 @@ struct Cost {
     /// The expected size of a large answer; 0 for others.
     answer_bytes: usize,
     limit_ms: u32,
+    passes: Passes,
 }
 
 /// A request in progress.
@@ -165,8 +188,9 @@ impl CostlyRequests {
             return Some(Admission::Begin(asked));
         };
         let pool = if cost.answer_bytes > 0 { Kind::LargeRead } else { cost.kind };
-        match self.queues.get(&pool).and_then(VecDeque::front) {
-            None if self.has_room(pool, cost, cluster, now) => {
+        let name = (pool, Precedence::of(&asked.message));
+        match self.queues.get(&name).and_then(VecDeque::front) {
+            None if self.has_room(name, cost, cluster, now) => {
                 return Some(self.begin(asked, pool, cost, now));
             }
             Some(first) if now.ms_since(first.since) >= STANDING_MS + self.distance_ms() => {
@@ -174,22 +198,22 @@ impl CostlyRequests {
             }
             None | Some(_) => {}
         }
-        let until = now.plus_ms((cost.limit_ms / WAIT_DIVISOR).into());
+        let until = now.plus_ms((cost.limit_ms / cost.passes.wait_divisor).into());
         self.wake_at = Some(self.wake_at.map_or(until, |at| at.min(until)));
-        self.queues.entry(pool).or_default().push_back(Waiting { asked, since: now, until });
+        self.queues.entry(name).or_default().push_back(Waiting { asked, since: now, until });
         None
     }
 
     /// Removes the first request of a queue if its pool has room now. The time that it has waited is deducted from its time limit.
     pub(crate) fn take_ready(&mut self, cluster: &Cluster, now: Instant) -> Option<Admission> {
-        let (pool, cost) = self.queues.iter().find_map(|(pool, queue)| {
+        let (name @ (pool, _), cost) = self.queues.iter().find_map(|(name, queue)| {
             let cost = self.cost(&queue.front()?.asked.message, cluster)?;
-            self.has_room(*pool, cost, cluster, now).then_some((*pool, cost))
+            self.has_room(*name, cost, cluster, now).then_some((*name, cost))
         })?;
-        let queue = self.queues.get_mut(&pool)?;
+        let queue = self.queues.get_mut(&name)?;
         let Waiting { mut asked, since, until } = queue.pop_front()?;
         if queue.is_empty() {
-            self.queues.remove(&pool);
+            self.queues.remove(&name);
             self.wake_at = self.wake_at.filter(|_| !self.queues.is_empty());
         }
         // After a pause of the process, answers come before the tick that would refuse the request.
@@ -284,11 +308,17 @@ impl CostlyRequests {
         let head = message.head()?;
         let (table, level) = (head.table, head.level.map(u16::from));
         let limit_ms = head.deadline_ms.min(cluster.config.deadline_ms_max);
+        let passes = match message {
+            ClientRequest::Transact(_) => TRANSACTION,
+            ClientRequest::ChangeKey(_) | ClientRequest::EditKey(_) => CHANGE,
+            _ => ONE_PASS,
+        };
+        let cost = |kind, units| Cost { kind, units, answer_bytes: 0, limit_ms, passes };
         let kind = match message {
             ClientRequest::ReadLane(_) => return None,
             ClientRequest::Transact(transact) => {
-                let units = transact.steps.len() + CALL_UNITS;
-                return Some(Cost { kind: Kind::Call, units, answer_bytes: 0, limit_ms });
+                let units = passes.units * transact.steps.len() + CALL_UNITS;
+                return Some(cost(Kind::Call, units));
             }
             ClientRequest::Get(_) => Kind::Get(table, level),
             ClientRequest::Scan(_)
@@ -300,23 +330,37 @@ impl CostlyRequests {
             _ => {
                 let mut bytes = 0;
                 message.measure(&mut |_, part_bytes| bytes += part_bytes);
-                let (kind, units) = (Kind::Other(table, level), 1 + bytes / UNIT_BYTES);
-                return Some(Cost { kind, units, answer_bytes: 0, limit_ms });
+                return Some(cost(Kind::Other(table, level), passes.units + bytes / UNIT_BYTES));
             }
         };
         let known = self.sizes.get(&kind).copied();
         let bytes = known.unwrap_or(UNKNOWN_BYTES);
         let is_large = bytes > cluster.config.answers_bytes_max / SMALL_DIVISOR;
         let units = 1 + known.unwrap_or(0) / UNIT_BYTES;
-        Some(Cost { kind, units, answer_bytes: if is_large { bytes } else { 0 }, limit_ms })
+        Some(Cost { answer_bytes: if is_large { bytes } else { 0 }, ..cost(kind, units) })
     }
 
     /// A read whose answer alone exceeds the limit for answers begins once it is the only large one.
-    fn has_room(&self, pool: Kind, cost: Cost, cluster: &Cluster, now: Instant) -> bool {
+    fn has_room(
+        &self,
+        (pool, precedence): (Kind, Precedence),
+        cost: Cost,
+        cluster: &Cluster,
+        now: Instant,
+    ) -> bool {
         let fits = cost.answer_bytes == 0
             || self.answers_bytes == 0
             || self.answers_bytes + cost.answer_bytes <= cluster.config.answers_bytes_max;
-        let allowed_ms = u64::from(cost.limit_ms / LIMIT_DIVISOR) + self.distance_ms();
+        let allowed_ms = match precedence {
+            // Its limit is only the time that is left, so new requests would always take the room first.
+            Precedence::Repeated => self.wanted_ms(),
+            Precedence::New if self.queues.contains_key(&(pool, Precedence::Repeated)) => {
+                return false;
+            }
+            Precedence::New => {
+                u64::from(cost.limit_ms / cost.passes.limit_divisor) + self.distance_ms()
+            }
+        };
         let pool = self.pools.get(&pool);
         fits && pool.is_none_or(|pool| pool.has_room(cost.units, allowed_ms, self.wanted_ms(), now))
     }
@@ -327,6 +371,18 @@ impl CostlyRequests {
 
     fn distance_ms(&self) -> u64 {
         ROUND_TRIPS * self.round_trip_ms
+    }
+}
+
+impl Precedence {
+    fn of(message: &ClientRequest) -> Self {
+        let is_repeated = match message {
+            ClientRequest::ChangeKey(it) => it.is_repeated,
+            ClientRequest::EditKey(it) => it.is_repeated,
+            ClientRequest::Transact(it) => it.is_repeated,
+            _ => false,
+        };
+        if is_repeated { Self::Repeated } else { Self::New }
     }
 }
 

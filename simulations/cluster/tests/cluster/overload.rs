@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use quoit_core::{ConnectionId, Event};
-use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
-use quoit_protocol::{ClientRequest, ClientResponse, FailureCode, Head, Scan, TableChange};
+use quoit_protocol::change::{ChangeId, ChangeKey, KeyAction, KeyCondition};
+use quoit_protocol::{
+    ClientRequest, ClientResponse, FailureCode, Head, Key, Scan, TableChange, WriteId,
+};
 use quoit_ring::ConflictPolicy::{self, Latest, Register, Siblings};
-use quoit_ring::{Level, TableId};
+use quoit_ring::{HybridTime, Level, TableId};
 
 use crate::world::{
     Callers, Outcomes, Put, World, addition_of, client_asks, get_of, key, named, node, options,
@@ -232,6 +234,27 @@ fn no_put_is_begun_that_would_end_after_its_time_or_whose_client_is_gone() {
         world.pass_event(node(1), Event::ClientClosed { connection: ConnectionId(1) });
     });
     assert!(leaving == 64 && staying > 100, "{leaving} and {staying} are done");
+}
+
+#[test]
+fn a_repeated_change_goes_before_the_new_ones_that_wait() {
+    let (mut world, table) = World::with_table(1, 3, options(Register));
+    weaken_disks::<8>(&mut world, table);
+    let at = world.coordinators(table, b"busy")[0];
+    let send = |world: &mut World, number: u64, is_repeated| {
+        let key = Key { sort: number.to_string().into(), ..key("busy") };
+        let change = ChangeKey::new(table, key, KeyCondition::Any, KeyAction::Add(1), None);
+        let deadline_ms = if is_repeated { 2_500 } else { 5_000 };
+        let head = Head { deadline_ms, ..world.head(at, table, b"busy") };
+        let id = ChangeId { write: WriteId(number, 7), begun: HybridTime(1) };
+        world.send(at, Box::new(ChangeKey { head, id, is_repeated, ..*change }))
+    };
+    (1..=200).for_each(|number| _ = send(&mut world, number, false));
+    world.run_ms(300);
+    let [new, repeated] =
+        [(201, false), (202, true)].map(|(number, is)| send(&mut world, number, is));
+    assert!(is_refused(Some(&world.wait(new))));
+    assert!(matches!(world.wait(repeated), ClientResponse::Changed(_)));
 }
 
 #[test]

@@ -13,8 +13,6 @@ use super::{Invariant, TASKS, Work, expect};
 use crate::world::World;
 
 const INVARIANT: Invariant = |checks| &mut checks.overload;
-/// The kinds of requests that keep the invariant. Writes to `register` tables do not: see the limit in `internals/overload.md`.
-const WORKS: [Work; 5] = [Work::Get, Work::GetRegister, Work::Page, Work::Put, Work::PutSibling];
 /// The numbers of callers in each task, and for how long their requests are counted. The peak is that of the first two loads.
 const LOADS: [(usize, u64); 3] = [(4, 3_000_000), (25, 3_000_000), (250, 10_000_000)];
 /// Time from the beginning of a load until its requests are counted.
@@ -27,18 +25,25 @@ impl World {
         let Some(members) = self.settle(cluster) else { return };
         self.prepare_tables(cluster, INVARIANT);
         let mut random = stream(self.schedule.seed, "overload", 0);
-        let work = WORKS[random.below(WORKS.len() as u64) as usize];
+        let work = Work::ALL[random.below(Work::ALL.len() as u64) as usize];
         // About 125 requests a second can be done. Without admission, the last load would wait beyond its timeout.
-        let request_us = 8_000;
+        let request_us = match work {
+            Work::Get | Work::GetRegister | Work::Page | Work::Put | Work::PutSibling => 8_000,
+            Work::PutRegister | Work::Condition => 4_000,
+            Work::Transaction => 1_000,
+        };
         let faults =
             Vec::from_iter(members.into_iter().map(|node| Fault::WeakDisk { node, request_us }));
         faults.iter().for_each(|fault| cluster.inject(*fault, self));
+        // A lost message stalls its link for 150 ms. At these rates, all links would be slow, which is a second fault.
+        let loss_ppm = std::mem::take(&mut cluster.network_mut().loss_ppm);
         let [few, enough, many] = LOADS.map(|load| self.measure_load(cluster, work, load));
         cluster.log(|| format!("OVERLOAD {work:?}: {few}, {enough} and {many} a second"));
         self.checks.overload.expect(many > 0 && many * 10 >= few.max(enough) * 8, || {
             format!("{work:?}: {few} and {enough} are done in a second, and {many} with ten times the callers")
         });
         faults.iter().for_each(|fault| cluster.heal(*fault, self));
+        cluster.network_mut().loss_ppm = loss_ppm;
     }
 
     /// Returns the number of requests that are done in a second.

@@ -85,6 +85,15 @@ fn the_first_node_with_room_gets_the_oldest_waiting_operation() {
 }
 
 #[test]
+fn a_change_that_may_be_done_is_repeated_without_waiting_for_room() {
+    let mut world = with_windows_of_one(2);
+    let (_, first) = world.send(change(KeyCondition::Absent, None));
+    let (_, read) = world.send(get());
+    let repeated = sent(world.lose(first.link));
+    assert!(matches!(repeated.message, ClientRequest::ChangeKey(_)) && repeated.link == read.link);
+}
+
+#[test]
 fn a_queued_write_whose_earlier_attempt_is_refused_completes_and_leaves_all_queues() {
     let refusals = [FailureCode::Overloaded, FailureCode::NotServing, FailureCode::Unavailable];
     for code in refusals {

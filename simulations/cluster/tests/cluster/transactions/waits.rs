@@ -11,6 +11,18 @@ use crate::world::{Put, node, put};
 const SOON_US: u64 = 300_000;
 
 #[test]
+fn a_call_does_not_wait_for_the_intent_of_its_last_try() {
+    let mut bank = Bank::opened(1);
+    let mut last = bank.begin_try(node(1));
+    bank.prepare(&mut last, bank.put("a", "last"));
+    let mut next = bank.begin_try(node(1));
+    (next.owner.decision, next.owner.priority) = (last.owner.decision.clone(), last.owner.priority);
+    let began_us = bank.world.time_us();
+    bank.prepare(&mut next, bank.put("a", "next"));
+    assert!(bank.world.time_us() - began_us < SOON_US);
+}
+
+#[test]
 fn of_two_tries_that_need_each_others_key_the_older_one_goes_on_at_once() {
     let mut bank = Bank::opened(1);
     let (mut older, mut younger) = (bank.begin_try(node(1)), bank.begin_try(node(2)));
