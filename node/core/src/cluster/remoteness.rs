@@ -32,6 +32,11 @@ impl Remoteness {
         self.backlog_until = if waited_ms >= LATE_MS { now.plus_ms(LATE_MS) } else { now };
     }
 
+    /// Whether further probes are needed. One late echo must not count for ever.
+    pub(crate) fn has_doubts(&self) -> bool {
+        self.is_remote || !self.late_peers.is_empty()
+    }
+
     pub(crate) fn on_echo(&mut self, from: NodeId, round_trip_ms: u64) {
         if round_trip_ms >= LATE_MS {
             self.late_peers.insert(from);
@@ -51,7 +56,10 @@ impl Cluster {
     /// Call this after each echo, and once a second.
     pub(crate) fn judge_links(&mut self) {
         let late_peers = &self.process.remoteness.late_peers;
-        let late = self.near_peers().filter(|it| late_peers.contains(it)).count();
+        let late_peers =
+            BTreeSet::from_iter(self.near_peers().filter(|it| late_peers.contains(it)));
+        let late = late_peers.len();
+        self.process.remoteness.late_peers = late_peers;
         // A single late peer may be the slow one itself.
         self.process.remoteness.has_slow_links = late > 1 && 2 * late > self.near_peers().count();
     }
@@ -64,10 +72,11 @@ impl Cluster {
         signs.is_remote && !was_remote
     }
 
-    /// The failure for the requests of clients, if this shard is remote and most members are not slow.
+    /// The failure for the requests of clients, if this shard is remote, and most other members that it reaches are not slow.
     pub(crate) fn remoteness_refusal(&self) -> Option<Failure> {
-        let is_refused = self.process.remoteness.is_remote
-            && self.is_slower_than_most(self.own(), self.consensus.members());
+        let others = self.consensus.members().filter(|it| self.liveness.is_connected(*it));
+        let is_refused =
+            self.process.remoteness.is_remote && self.is_slower_than_most(self.own(), others);
         is_refused.then(|| {
             not_done(
                 FailureCode::NotServing,

@@ -85,6 +85,17 @@ impl Publishers {
         self.step(lane, turn, |publisher, around| publisher.on_offer(key, events, around));
     }
 
+    /// The lane whose state a task reads or writes.
+    pub(crate) fn lane_of_state_task(&self, number: u64) -> Option<LaneId> {
+        let (lane, purpose) = self.tasks.purposes.get(&number)?;
+        matches!(purpose, Purpose::Read | Purpose::Write(_)).then_some(*lane)
+    }
+
+    /// Notes whether another node is to publish a lane.
+    pub(crate) fn set_replaced(&mut self, lane: LaneId, is_replaced: bool) {
+        self.lanes.entry(lane).and_modify(|it| it.is_replaced = is_replaced);
+    }
+
     pub(crate) fn on_answer(&mut self, number: u64, answer: OwnAnswer, turn: &mut Turn<'_>) {
         let Some((lane, purpose)) = self.tasks.purposes.remove(&number) else { return };
         let done = match answer {

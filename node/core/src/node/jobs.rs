@@ -32,6 +32,12 @@ impl NodeCore {
                 }
             },
             OwnMessage::Answer(job, request, answer) => {
+                if job == Job::Publisher
+                    && let Some(lane) = self.shard.publishers.lane_of_state_task(request)
+                {
+                    let other = self.publisher_of(lane, now).filter(|it| *it != self.cluster.own());
+                    self.shard.publishers.set_replaced(lane, other.is_some());
+                }
                 let mut turn = turn!(self, now, effects);
                 match job {
                     Job::Publisher => self.shard.publishers.on_answer(request, answer, &mut turn),
@@ -236,6 +242,11 @@ impl NodeCore {
                 self.shard.publishers.on_offer(offer, &mut turn!(self, now, effects));
             }
             Some(to) => {
+                // The key has earlier events. If its publisher is dead, its outbox will soon be full.
+                if offer.events.is_empty() {
+                    self.shard.pending.vigil.relied_on.insert(to);
+                    self.shard.pending.vigil.keep(now.instant);
+                }
                 effects.push(Effect::ToPeer { to, request: 0, message: Box::new(offer).into() })
             }
             // The key stays due, and is offered again.

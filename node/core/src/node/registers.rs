@@ -19,7 +19,7 @@ use crate::coordinator::register::{
     PerRequest, ROUND_REQUESTS_MAX, RegisterOperation, RegisterParts, RegisterRequest, RegisterTask,
 };
 use crate::event::Effects;
-use crate::messages::operation::{Job, OperationId, Origin, Progress, Routing, not_done};
+use crate::messages::operation::{OperationId, Origin, Progress, Routing, not_done};
 use crate::messages::peer::ForwardChange;
 use crate::shard::intent_waits::try_has_ended;
 use crate::shard::key_queues::KeyRequest;
@@ -76,7 +76,7 @@ impl NodeCore {
         };
         if to != turn.own() {
             let head = admission::forwarded_head(routed.routing, routed.deadline, None, &turn);
-            let may_be_left = is_awaited(origin) && !matches!(message, KeyMessage::Write(_));
+            let may_be_left = !matches!(message, KeyMessage::Write(_));
             let forward = ForwardOperation {
                 origin,
                 to,
@@ -135,13 +135,7 @@ impl NodeCore {
             is_repeated: false,
             is_listed: false,
         };
-        let forward = ForwardOperation {
-            origin,
-            to,
-            deadline,
-            is_read: true,
-            may_be_left: is_awaited(origin),
-        };
+        let forward = ForwardOperation { origin, to, deadline, is_read: true, may_be_left: true };
         let message = Box::new(ForwardChange { change }).into();
         self.send_forward(id, forward, message, now, effects);
     }
@@ -232,6 +226,8 @@ impl NodeCore {
             let parting = record.parting_owners(vnode);
             nodes.sort_by_key(|node| parting.contains(node));
         }
+        // A source that coordinates no more is still a replica.
+        let mut replicas = nodes.clone();
         if self.shard.membership.coordination.ends_rounds(routing, now.instant)
             && nodes.contains(&own)
         {
@@ -251,24 +247,20 @@ impl NodeCore {
                 )),
             };
         }
-        nodes.retain(|node| *node == own || liveness.is_connected(*node));
+        replicas.retain(|node| *node == own || liveness.is_connected(*node));
+        nodes.retain(|node| replicas.contains(node));
         // A job stays with a coordinator that is merely slow. At another one, its rounds would compete with those of the clients,
         // and would end the key's reservation, which puts hybrid time seconds ahead.
         let Pending { silences, vigil, .. } = &self.shard.pending;
         let penalty = |node: NodeId| match origin {
-            Origin::Own { .. } if is_awaited(origin) => silences.penalty_after(
-                vigil.patience_ms(node, &self.cluster),
-                node,
-                now.instant,
-                liveness,
-            ),
+            _ if vigil.is_silent(node) => 1,
             Origin::Own { .. } => silences.job_penalty(node, now.instant, liveness),
             _ => silences.penalty(node, now.instant, &self.cluster),
         };
         // The first one that answers and serves or, if none seems to, the first one.
         let may_serve = |node: &NodeId| match *node == own {
-            _ if self.cluster.is_left_behind(*node, nodes.iter().copied(), now.instant) => false,
-            _ if self.cluster.is_slower_than_most(*node, nodes.iter().copied()) => false,
+            _ if self.cluster.is_left_behind(*node, replicas.iter().copied(), now.instant) => false,
+            _ if self.cluster.is_slower_than_most(*node, replicas.iter().copied()) => false,
             true => self.coordination_problem().is_none(),
             false => penalty(*node) == 0 && !self.is_avoided(*node, now),
         };
@@ -506,16 +498,6 @@ impl NodeCore {
             }
         }
     }
-}
-
-/// Whether a client waits for a request: for its answer, or for the keys that it releases.
-fn is_awaited(origin: Origin) -> bool {
-    matches!(
-        origin,
-        Origin::Client { .. }
-            | Origin::Scan { .. }
-            | Origin::Own { job: Job::Call | Job::Ending, .. }
-    )
 }
 
 /// The failure of a request for which no round has searched its key. The request is certainly not done, unless the

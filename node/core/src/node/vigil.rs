@@ -1,7 +1,5 @@
 //! Handlers for peers that may be [silent](crate::turn::vigil).
 
-use std::collections::BTreeSet;
-
 use quoit_ring::NodeId;
 
 use super::{NodeCore, turn};
@@ -13,7 +11,7 @@ use crate::time::Now;
 impl NodeCore {
     /// Sends a probe to each quiet peer that a request waits for. If a probe stays unanswered, requests stop waiting for that peer.
     pub(super) fn look_at_awaited(&mut self, now: Now, effects: &mut Effects) {
-        let mut awaited = BTreeSet::new();
+        let mut awaited = self.shard.pending.vigil.relied_on.clone();
         self.shard.operations.add_awaited(&mut awaited);
         awaited.extend(self.shard.register_keys.intents.awaited());
         awaited.retain(|node| self.knows_probes(*node));
@@ -32,7 +30,7 @@ impl NodeCore {
         }
     }
 
-    /// Passes the round trip of a probe to those who judge distances.
+    /// A probe was answered. Admission allows for the round trip, and many long ones make this shard remote.
     pub(super) fn follow_echo(&mut self, from: NodeId, round_trip_ms: u64) {
         let pending = &mut self.shard.pending;
         pending.costly.on_round_trip(pending.vigil.longest_round_trip_ms());
@@ -44,7 +42,7 @@ impl NodeCore {
     pub(super) fn probe_links(&mut self, now: Now, effects: &mut Effects) {
         self.cluster.judge_links();
         let slowest_ms = std::mem::take(&mut self.shard.pending.costly.slowest_ms);
-        if slowest_ms >= LATE_MS || self.cluster.process.remoteness.is_remote {
+        if slowest_ms >= LATE_MS || self.cluster.process.remoteness.has_doubts() {
             self.cluster.near_peers().for_each(|peer| self.probe(peer, now, effects));
         }
     }

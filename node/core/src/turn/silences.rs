@@ -13,7 +13,7 @@ use crate::time::Instant;
 
 /// Response time in milliseconds after which a peer counts as slow.
 const SLOW_AFTER_MS: u64 = 40;
-/// The same for the tasks of background jobs, for which no client waits.
+/// The same for the tasks of jobs. The [vigil](super::vigil) finds a dead peer sooner.
 const JOB_SLOW_AFTER_MS: u64 = 1_000;
 
 /// The peers that owe an answer.
@@ -61,7 +61,7 @@ impl Silences {
     }
 
     /// [`Silences::penalty`] if a peer is slow after this time.
-    pub(crate) fn penalty_after(
+    fn penalty_after(
         &self,
         slow_after_ms: u64,
         node: NodeId,

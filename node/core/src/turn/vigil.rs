@@ -20,6 +20,10 @@ pub(crate) struct Vigil {
     /// For how long each awaited peer has sent nothing, counted in whole looks.
     quiet_ms: BTreeMap<NodeId, u64>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
+    /// The peers that were given work which has no answer, and have sent nothing since.
+    pub(crate) relied_on: BTreeSet<NodeId>,
+    /// The peers that were found silent, and have sent nothing since.
+    silent: BTreeSet<NodeId>,
 }
 
 /// The result of a look.
@@ -37,6 +41,12 @@ impl Vigil {
 
     pub(crate) fn on_message(&mut self, from: NodeId) {
         self.quiet_ms.remove(&from);
+        self.relied_on.remove(&from);
+        self.silent.remove(&from);
+    }
+
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
+        self.silent.contains(&node)
     }
 
     pub(crate) fn on_echo(&mut self, from: NodeId, round_trip_ms: u64) {
@@ -49,7 +59,7 @@ impl Vigil {
     }
 
     /// How long a peer may leave a request unanswered before it counts as silent.
-    pub(crate) fn patience_ms(&self, node: NodeId, cluster: &Cluster) -> u64 {
+    fn patience_ms(&self, node: NodeId, cluster: &Cluster) -> u64 {
         let round_trip = self.round_trips.get(&node).copied().unwrap_or_default();
         if cluster.is_far(node) { cluster.config.far_patience_ms } else { round_trip.patience_ms() }
     }
@@ -72,6 +82,8 @@ impl Vigil {
                 findings.to_probe.push(node);
             } else if *quiet_ms >= QUIET_MS + patience_ms {
                 findings.silent.push(node);
+                self.relied_on.remove(&node);
+                self.silent.insert(node);
             }
         }
         findings

@@ -2,6 +2,7 @@
 
 use quoit_ring::{ConflictPolicy, TableId};
 
+use crate::feeds::{Tracked, feed};
 use crate::transactions::Bank;
 use crate::world::{
     Callers, Outcomes, WEST_AND_EAST, World, addition_of, get_of, named, node, options,
@@ -37,6 +38,47 @@ fn transactions_whose_coordinator_dies_are_done_within_a_second() {
         transaction_of(table, ["a", "b", "c"].map(|it| format!("{name} {it}")))
     });
     assert!(seen.last_error.is_none() && seen.slowest_ms <= 1_000, "{seen:?}");
+}
+
+/// Twelve callers write about 400 times a second to a table with a feed, and every second write is for the same key. One node is paused for
+/// this time. No write may fail or take long. Returns how many events each node has published in the last 500 ms.
+fn play_busy_feed(nodes: u64, (paused, pause_ms): (u64, u64), load_ms: u64) -> Vec<u64> {
+    let Tracked { mut world, table } =
+        Tracked::in_world(World::new(1, nodes), ConflictPolicy::Register, vec![feed(1)]);
+    // Publishers are always at work.
+    world.ids().into_iter().for_each(|id| world.slow_down_disk(id, 2));
+    world.start_sessions();
+    let name = |number| if number % 2 == 0 { "total".to_owned() } else { format!("key {number}") };
+    let mut callers = Callers::new(12, 20, move |number| addition_of(table, &name(number)));
+    callers.run_ms(&mut world, 200);
+    world.pause(node(paused), pause_ms);
+    callers.run_ms(&mut world, load_ms - 500);
+    let published = |world: &World, id| world.core(id).counters().published_events;
+    let before = Vec::from_iter(world.ids().into_iter().map(|id| (id, published(&world, id))));
+    callers.run_ms(&mut world, 500);
+    let seen = callers.finish(&mut world);
+    assert!(seen.last_error.is_none() && seen.slowest_ms <= 500, "n{paused}: {seen:?}");
+    before.into_iter().map(|(id, before)| published(&world, id) - before).collect()
+}
+
+#[test]
+fn a_silent_node_does_not_hold_up_a_feed_until_a_busy_key_is_refused() {
+    (1..=3).for_each(|paused| _ = play_busy_feed(3, (paused, 10_000), 1_800));
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn a_silent_publisher_is_replaced_also_by_nodes_that_ask_it_nothing_else() {
+    (1..=7).for_each(|paused| _ = play_busy_feed(7, (paused, 10_000), 2_500));
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn after_a_long_pause_the_first_publisher_has_its_busy_lane_again_at_once() {
+    for paused in 1..=3 {
+        let published = play_busy_feed(3, (paused, 10_000), 13_000);
+        assert_eq!(published.iter().filter(|it| **it > 0).count(), 1, "n{paused}: {published:?}");
+    }
 }
 
 #[test]

@@ -54,6 +54,11 @@ impl Backlog {
         self.event_bytes
     }
 
+    /// All keys, those with known events first.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.ready.places.keys().chain(self.unread.places.keys())
+    }
+
     pub(super) fn has_unread(&self) -> bool {
         !self.unread.places.is_empty()
     }

@@ -9,6 +9,9 @@
 //! After a failure, the publisher pauses and begins with step 1. No event is numbered twice: step 3 begins after all earlier
 //! batches are trimmed or their keys parked (see `parking`), and step 4 fails if another batch came between.
 //!
+//! A publisher that finds another node coordinating the lane's state **hands over** after its batch or its pause. A busy key would keep it at
+//! work for ever, and the two would interrupt each other.
+//!
 //! A step ends only when all its tasks are answered, so every answer belongs to the present step.
 
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use super::batch::{BATCH_BYTES_MAX, next_state};
 use super::chores::{Chore, Chores};
 use super::parking::{Parked, outage_of_entries};
 use crate::messages::lane::{LaneId, LaneState};
-use crate::messages::tasks::{KeyTask, LaneEvent, PutCondition, TaskDone, WireDot};
+use crate::messages::tasks::{KeyTask, LaneEvent, Offer, PutCondition, TaskDone, WireDot};
 use crate::observer::stalls::Stall;
 use crate::random::Random;
 use crate::time::Instant;
@@ -38,12 +41,14 @@ const COLLECT_MS: u64 = 2_000;
 const LINGER_MS: u64 = 200;
 /// How long a publisher without work remembers its lane, in milliseconds. Meanwhile a new event needs no takeover.
 const IDLE_MS: u64 = 60_000;
-/// Longest pause after a failure, in milliseconds, unless the failed attempt itself has taken longer.
+/// Longest pause after a failure, in milliseconds, unless attempts take longer.
 const PAUSE_MS_MAX: u64 = 2_000;
 /// Number of failures in a row after which a publisher ends. The due job then offers the lane again, perhaps to another node.
 const FAILURES_MAX: u32 = 12;
 /// Number of failures in a row after which keys are parked although their replicas can be reached. Their disks may be full.
 const PARKING_FAILURES: u32 = 3;
+/// Maximum number of keys that a publisher offers to its successor.
+const HANDED_KEYS_MAX: usize = 256;
 /// How often the outboxes of parked keys are read at most without a report, in milliseconds.
 const PARKED_MS: u64 = 10_000;
 
@@ -66,6 +71,10 @@ pub(super) struct Publisher {
     wake_at: Option<Instant>,
     /// When the work on the present batch began.
     began: Instant,
+    /// How long the attempt before has taken, in milliseconds.
+    last_ms: u64,
+    /// Whether another node was to publish the lane when the state was last read or written.
+    pub(super) is_replaced: bool,
     /// Number of failures since the last append, or the last chore that was done.
     failures: u32,
 }
@@ -135,6 +144,8 @@ impl Publisher {
             open: 0,
             wake_at: None,
             began: now,
+            last_ms: 0,
+            is_replaced: false,
             failures: 0,
         }
     }
@@ -177,6 +188,7 @@ impl Publisher {
     pub(super) fn on_deadline(&mut self, around: &mut Surroundings<'_, '_>) {
         self.wake_at = None;
         match self.step {
+            Step::Paused if self.is_replaced => self.hand_over(around),
             Step::Paused => self.take_over(around),
             Step::Idle if self.state.events.is_empty() => self.step = Step::Ended,
             Step::Idle => self.append(Vec::new(), around),
@@ -246,7 +258,8 @@ impl Publisher {
             |state: &LaneState| state.events.iter().all(|(it, _)| it.epoch <= around.record.epoch);
         let Some(state) = state.filter(is_known) else { return self.pause(around) };
         let state = state.unless_interrupted(Some(around.tracking));
-        self.stamp = done.and_then(|done| done.stamp);
+        // Each of two nodes may take the other one for the publisher. So each appends a batch before it hands over.
+        (self.stamp, self.is_replaced) = (done.and_then(|done| done.stamp), false);
         // The sequence alone would not do, because it begins again after a loss.
         if state != *self.state || self.chores.is_none() {
             self.backlog.on_other_batch(state.made_until);
@@ -289,7 +302,9 @@ impl Publisher {
             return self.pause(around);
         };
         self.stamp = Some(stamp);
+        self.is_replaced &= is_next;
         if is_next {
+            self.last_ms = around.turn.instant().ms_since(self.began);
             (self.failures, self.began) = (0, around.turn.instant());
             self.backlog.on_appended(&state);
             around.turn.observer.counters.published_events += state.events.len() as u64;
@@ -318,9 +333,20 @@ impl Publisher {
             return;
         }
         match self.chores.as_ref().is_some_and(Chores::is_finished) || self.park(around) {
+            true if self.is_replaced => self.hand_over(around),
             true => self.begin_collecting(around),
             false => self.pause(around),
         }
+    }
+
+    /// Offers the lane and the first waiting keys to the new publisher, and ends. The due job reports the other keys.
+    fn hand_over(&mut self, around: &mut Surroundings<'_, '_>) {
+        let LaneId { table, lane } = around.lane;
+        let keys = self.backlog.keys().take(HANDED_KEYS_MAX).cloned().map(Some);
+        for key in keys.chain((!self.state.events.is_empty()).then_some(None)) {
+            around.turn.outbox.offer(Offer { table, lane, key, events: Vec::new() });
+        }
+        self.step = Step::Ended;
     }
 
     /// Parks the keys whose chores have failed, unless another try is likely to succeed. Returns whether that finishes the batch.
@@ -394,11 +420,12 @@ impl Publisher {
         self.write(Arc::new(state), around);
     }
 
-    /// Waits for a random time that grows from the duration of the failed attempt. Otherwise competing publishers would interrupt
-    /// each other for ever.
+    /// Waits for a random time that grows from the duration of an attempt. Otherwise competing publishers would interrupt each other
+    /// for ever. The shorter of the last two attempts counts: one may have waited for a dead node, or for this process to continue.
     fn pause(&mut self, around: &mut Surroundings<'_, '_>) {
         let now = around.turn.instant();
-        let taken_ms = now.ms_since(self.began).max(1);
+        let failed_ms = now.ms_since(self.began);
+        let taken_ms = std::mem::replace(&mut self.last_ms, failed_ms).min(failed_ms).max(1);
         self.failures += 1;
         let state = (around.tracking.log, &around.lane.state_key().partition);
         Stall::Lane.find(around.lane.table, state, around.turn);
