@@ -38,7 +38,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use quoit_protocol::{Failure, FailureCode, Sibling};
-use quoit_ring::{HybridTime, NodeId};
+use quoit_ring::{HybridTime, Level, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{Content, OutOfLineValue, SiblingSet, Version};
 
@@ -95,6 +95,12 @@ pub(crate) fn reading_order(tally: &Tally, rotation: u64, turn: &Turn<'_>) -> Ve
     let mut order = turn.by_responsiveness(tally.primaries(), rotation);
     order.sort_by_key(|node| tally.rank(*node));
     order
+}
+
+/// Whether a replica may be asked for a range. A learner without data counts, although it may hide states that only a minority has, and
+/// the level `all` must show these. A learner of the previous release would count even if it had lost its disk.
+pub(crate) fn may_send_rows(node: NodeId, tally: &Tally, level: Level, cluster: &Cluster) -> bool {
+    !tally.is_learner(node) || (level != Level::All && !cluster.liveness.is_previous(node))
 }
 
 /// Whether a key is to be rebuilt at a primary whose refusal the tally has. Always if the request has no primary to spare.

@@ -312,12 +312,6 @@ pub fn admit(
                 may_have_intent,
             })
         }
-        // Coordinators never ask a learner for a page, because a part of the rows may be missing.
-        ReplicaRequest::Page(..) | ReplicaRequest::DeadRun(_) | ReplicaRequest::Rows(_)
-            if learns =>
-        {
-            Err(Refusal::Learning)
-        }
         ReplicaRequest::EmptyVnodes(asked) => Ok(StorageRequest::EmptyVnodes {
             table: table.id,
             placement,
@@ -470,6 +464,8 @@ pub(crate) fn fenced(fence: Fence, answer: ReplicaAnswer, cluster: &Cluster) -> 
         ReplicaAnswer::Read(Err(Refusal::Unreadable), floor) => {
             ReplicaAnswer::Read(Err(Refusal::Learning), floor)
         }
+        ReplicaAnswer::Page(Err(Refusal::Unreadable), _)
+        | ReplicaAnswer::Rows(Err(Refusal::Unreadable)) => answer.refused_as(Refusal::Learning),
         other => other,
     }
 }

@@ -9,7 +9,8 @@ use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{Epoch, NodeId};
 
 use super::Cluster;
-use crate::messages::operation::not_done;
+use super::quorum::Tally;
+use crate::messages::operation::{Routing, not_done};
 use crate::time::Instant;
 
 /// How long a node may take to follow a record that another one follows. To pass over it sooner would take keys from their
@@ -71,6 +72,21 @@ impl Cluster {
             if it == self.own() { self.process.is_slow() } else { self.liveness.is_slow(it) }
         };
         is_slow(node) && is_majority(replicas, |it| self.is_reachable(it) && !is_slow(it))
+    }
+
+    /// The failure for a write, if another replica follows a record that changes the key's owners, and this node is still saving it. That
+    /// may take seconds, and no other node could finish a write that this one has begun.
+    pub(crate) fn outdated_owners_refusal(
+        &self,
+        routing: Routing,
+        tally: &Tally,
+    ) -> Option<Failure> {
+        let decided = self.consensus.newest()?;
+        let is_outdated = decided.configuration(routing.vnode) != routing.configuration
+            && tally.old_list().any(|it| self.liveness.epoch(it) > self.consensus.epoch());
+        let reason =
+            "the owners of the key are changing, and this node does not follow yet: ask another";
+        is_outdated.then(|| not_done(FailureCode::WrongConfiguration, reason))
     }
 
     /// The failure for what this node cannot do, if these replicas have left it behind.

@@ -429,7 +429,10 @@ impl RegisterOperation {
             // A replica with an older record may not know a new table.
             Refusal::WrongConfiguration | Refusal::UnknownTable => {
                 self.is_other_record = true;
-                self.limit_wait(turn);
+                // A replica that lags would refuse the next attempt too.
+                if !turn.cluster.is_left_behind(node, self.tally.old_list(), turn.instant()) {
+                    self.limit_wait(turn);
+                }
             }
             // An acceptance makes the key complete again. If it is refused for this reason, the replica lacks the data
             // of the whole virtual node, and gets the key with all others.

@@ -18,8 +18,8 @@
 //!
 //! **Descending pages** begin at the end of the range. "First", "next" and "after" then refer to that order.
 //!
-//! **Joint configurations** (see [`crate::cluster::quorum`]). A learner may lack any row, so it is not asked for a page. If the
-//! staying owners are too few for the new list, the scan waits for the end of the move (see `repetition`).
+//! **Joint configurations** (see [`crate::cluster::quorum`]). A learner may answer without data, and then holds a row only after read
+//! repair. If the new list has too few answers, the scan waits for the end of the move (see `repetition`).
 
 mod asking;
 mod dead_runs;
@@ -232,6 +232,7 @@ impl ScanOperation {
                     self.pages.push((node, rows, more));
                 }
             }
+            Err(Refusal::Learning) if self.parts.tally.learn(node) => {}
             Err(refusal) => {
                 self.is_other_record |= is_of_other_record(&refusal, self.parts.routing, turn);
                 self.trouble = Some(describe_refusal(node, &refusal));
@@ -274,6 +275,7 @@ impl ScanOperation {
 
     /// Decides how the scan goes on, after every event.
     fn conclude(&mut self, turn: &mut Turn<'_>) -> Progress {
+        while !self.writing_back && self.parts.tally.needs_more_requests() && self.ask_next(turn) {}
         let tally = &self.parts.tally;
         if !self.writing_back {
             if tally.is_reached() {

@@ -6,7 +6,7 @@
 //! in its outbox.
 //!
 //! As in a scan, the rows of all replicas are known only up to the first end of a replica's page, and the learner of a joint
-//! configuration is not asked.
+//! configuration may answer without data.
 
 mod candidates;
 
@@ -21,7 +21,8 @@ use self::candidates::Candidates;
 use crate::admission;
 use crate::cluster::quorum::Tally;
 use crate::coordinator::{
-    OTHER_RECORD_MS, describe_refusal, is_of_other_record, reading_order, too_few_answers,
+    OTHER_RECORD_MS, describe_refusal, is_of_other_record, may_send_rows, reading_order,
+    too_few_answers,
 };
 use crate::messages::operation::{OperationId, Origin, Progress, Routing};
 use crate::messages::peer::Refusal;
@@ -133,6 +134,7 @@ impl LocalQuery {
                 tally.count(from);
                 pages.insert(from, page);
             }
+            Err(Refusal::Learning) if tally.learn(from) => {}
             Err(refusal) => {
                 tally.refuse(from);
                 self.is_other_record |= is_of_other_record(&refusal, *routing, turn);
@@ -187,7 +189,9 @@ impl LocalQuery {
         let cluster = turn.cluster;
         let mut free = reading_order(tally, id.number(), turn);
         free.retain(|it| {
-            tally.is_unasked(*it) && !tally.is_learner(*it) && cluster.is_reachable(*it)
+            tally.is_unasked(*it)
+                && may_send_rows(*it, tally, Level::Quorum, cluster)
+                && cluster.is_reachable(*it)
         });
         let Some(node) = tally.most_helpful(free.into_iter()) else { return false };
         tally.ask(node);
@@ -200,6 +204,7 @@ impl LocalQuery {
 
     /// Decides how the query goes on, after every event.
     fn advance(&mut self, turn: &mut Turn<'_>) -> Progress {
+        while self.parts.tally.needs_more_requests() && self.ask_next(turn) {}
         let (tally, now) = (&self.parts.tally, turn.instant());
         match &mut self.step {
             Step::Gathering(pages) if tally.is_reached() => {

@@ -91,6 +91,8 @@ impl NodeCore {
             return self.forward(id, origin, write, (&routed, &tally), now, effects);
         }
         let problem = self.coordination_problem();
+        let problem =
+            problem.or_else(|| self.cluster.outdated_owners_refusal(routed.routing, &tally));
         let mut turn = turn!(self, now, effects);
         let problem = problem.or_else(|| {
             self.shard.back_pressure.refusal(&routed.stored_key, &self.shard.due, &turn)

@@ -13,7 +13,7 @@ use quoit_core::{Effect, Event, Instant, Now};
 use quoit_protocol::{ClientResponse, FailureCode, Head, Scan};
 use quoit_ring::{ConflictPolicy, Epoch, HybridTime, Level, NodeId};
 use quoit_storage::codec;
-use quoit_storage::store::{Found, MutationOutcome, ReadResult};
+use quoit_storage::store::{Found, MutationOutcome, PageRow, ReadResult};
 
 use crate::bench::{Bench, NOW, TIME, found, found_here, key, merged, ping, read_of};
 
@@ -343,7 +343,7 @@ fn a_read_waits_for_the_record_if_its_coordinator_has_missed_the_first_change_of
 }
 
 #[test]
-fn a_scan_never_asks_the_learner_and_waits_for_the_end_of_the_move_instead() {
+fn a_scan_of_all_replicas_waits_for_the_end_of_the_move() {
     let mut bench = bench(ConflictPolicy::Latest);
     bench.follow_move(3, 4);
     let head = Head { level: Some(Level::All), ..bench.head() };
@@ -370,6 +370,51 @@ fn a_scan_never_asks_the_learner_and_waits_for_the_end_of_the_move_instead() {
         }
     }
     assert!(matches!(response(&effects), Some(ClientResponse::Page(_))), "{effects:?}");
+}
+
+#[test]
+fn a_page_is_answered_without_a_staying_owner_once_the_learner_has_stored_its_rows() {
+    let mut bench = bench(ConflictPolicy::Latest);
+    bench.follow_move(3, 4);
+    bench.handle(Event::PeerDisconnected { node: NodeId(2) });
+    let (head, partition) = (bench.head(), key().partition);
+    let effects = bench.client(Scan { head, partition, from: Bytes::new(), to: None, limit: 10 });
+    let [(3, source), (4, learner)] = pages(&effects)[..] else { panic!("{effects:?}") };
+    let (key, set) = (bench.stored_key(), codec::encode(&bench.set(HybridTime(5))));
+    let page = Ok((vec![(key.bytes().clone(), Some((set.clone(), Vec::new())))], false));
+    let row = PageRow { key, read: ReadResult::without_values(Found::Set(set.clone())) };
+    bench.storage(
+        own_tag(&effects),
+        StorageAnswer::Page(Some((vec![row], false)), HybridTime::ZERO),
+    );
+    assert_eq!(
+        response(&bench.peer(3, source, PageAnswer { time: TIME, page, floor: None })),
+        None
+    );
+    let page = Err(Refusal::Learning);
+    let effects = bench.peer(4, learner, PageAnswer { time: TIME, page, floor: None });
+    assert_eq!(response(&effects), None);
+    let [(4, request, merge)] = &merges(&effects)[..] else { panic!("{effects:?}") };
+    assert_eq!(merge.set, set);
+    let answer = response(&bench.peer(4, *request, merged()));
+    assert!(matches!(&answer, Some(ClientResponse::Page(it)) if it.items.len() == 1), "{answer:?}");
+}
+
+#[test]
+fn a_source_that_begins_no_more_rounds_passes_over_a_slow_owner() {
+    for (slow, other) in [(2, 3), (3, 2)] {
+        let mut bench = bench(ConflictPolicy::Register);
+        bench.follow_move(1, 4);
+        let vnodes = vec![(bench.head().vnode, bench.head().configuration)];
+        bench.peer(4, 7, TakeOver { time: HybridTime::ZERO, vnodes });
+        bench.peer(slow, 0, Ping { is_slow: true, ..ping() });
+        let effects = bench.put();
+        let asked = effects.iter().find_map(|effect| match effect {
+            Effect::ToPeer { to, message: PeerMessage::Forward(_), .. } => Some(to.0),
+            _ => None,
+        });
+        assert_eq!(asked, Some(other), "{effects:?}");
+    }
 }
 
 #[test]

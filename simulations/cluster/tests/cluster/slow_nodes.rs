@@ -1,14 +1,16 @@
 //! One slow replica of three fails no request, also while the cluster record changes.
 
+use quoit_core::peer::{Decided, Echo, Probe};
 use quoit_protocol::delays::Delayed;
-use quoit_protocol::{ClientRequest, ClientResponse, TableChange};
+use quoit_protocol::{ClientRequest, ClientResponse, FailureCode, TableChange};
 use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, TableId};
 
 use crate::closings::often;
 use crate::membership::change_member;
 use crate::world::{
-    Callers, World, addition_of, get_of, member, node, options, plain_put_of, put, transaction_of,
+    Callers, World, addition_of, get_of, member, named, node, options, plain_put_of, put,
+    transaction_of,
 };
 
 /// Three nodes with tables of two policies, and callers that send them requests of all kinds.
@@ -128,6 +130,56 @@ fn check_passes_writes_on(world: &mut World, table: TableId) {
     let request = world.send_put(node(3), table, put("second", "v"));
     world.run_ms(100);
     assert!(matches!(world.answer(request), Some(ClientResponse::Written(_))));
+}
+
+#[test]
+fn a_replica_that_is_left_behind_does_not_cut_short_the_wait_for_the_others() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Register));
+    world.slow_down_documents(node(3), 10_000);
+    let options = options(ConflictPolicy::Latest);
+    world.change_tables(node(1), TableChange::Create { name: "new".to_owned(), options });
+    world.run_ms(1_000);
+    world.slow_down_disk(node(2), 200);
+    let name = (0..).map(named).find(|it| world.coordinators(table, it.as_bytes())[0] == node(1));
+    let before = world.core(node(1)).counters().round_attempts;
+    world.put(node(1), table, put(name.expect("n1 has keys"), "v")).expect("two follow");
+    assert_eq!(world.core(node(1)).counters().round_attempts, before + 1);
+}
+
+#[test]
+fn a_node_that_still_saves_a_change_of_the_owners_begins_no_write() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Siblings));
+    world.slow_down_documents(node(3), 10_000);
+    let mut record = world.record(node(1)).clone();
+    record.epoch.0 += 1;
+    record.configurations[world.vnode_of("k").0 as usize].0 += 1;
+    for (from, to) in [(2, 1), (1, 2), (1, 3)] {
+        world.tell(node(from), node(to), Box::new(Decided { record: record.clone().into() }));
+    }
+    world.run_ms(50);
+    let failure = world.put(node(3), table, put("k", "v")).expect_err("it cannot finish");
+    assert!(!failure.unknown, "{failure:?}");
+}
+
+/// Tells n1 that the echo of a peer has taken 300 ms.
+fn echo_late(world: &mut World, from: u64) {
+    let sent_us = world.machine(node(1)).now(world.time_us()).instant.0 - 300_000;
+    world.tell(node(from), node(1), Echo(Probe { sent_us }));
+}
+
+#[test]
+fn a_node_sends_its_clients_away_only_while_most_echoes_are_late_together() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    // This member does not run yet.
+    change_member(&mut world, Staged::Join(member(node(4), "d")));
+    world.run_ms(1_000);
+    echo_late(&mut world, 2);
+    world.run_ms(2_000);
+    echo_late(&mut world, 3);
+    assert!(world.get(node(1), table, "k").is_ok());
+    [2, 3].into_iter().for_each(|from| echo_late(&mut world, from));
+    let code = world.get(node(1), table, "k").err().map(|failure| failure.code);
+    assert_eq!(code, Some(FailureCode::NotServing));
 }
 
 #[test]

@@ -13,8 +13,6 @@ use crate::world::World;
 const INVARIANT: Invariant = |checks| &mut checks.slow_nodes;
 /// Duration of the load.
 const LOAD_US: u64 = 20_000_000;
-/// Time before a join. A write that a node has begun before it knew of its slowness may not survive a change of the owners.
-const NOTICED_US: u64 = 4_000_000;
 /// Number of callers in each task.
 const CALLERS: u64 = 2;
 /// Maximum pause of a caller after each request.
@@ -36,6 +34,8 @@ impl World {
         self.prepare_tables(cluster, INVARIANT);
         let mut random = stream(self.schedule.seed, "slow node", 0);
         let slow = members[random.below(members.len() as u64) as usize];
+        // Batches of a few requests, which no real node has, would make a slow sync a second fault.
+        cluster.machines[slow].layout.batch_requests_max = usize::MAX;
         let faults = draw_slowness(slow, &members, &mut random);
         cluster.log(|| format!("FAULT {faults:?}"));
         faults.iter().for_each(|fault| cluster.inject(*fault, self));
@@ -44,7 +44,7 @@ impl World {
             let datacenter = self.datacenter_of(quoit_simulated_cluster::node_id(slow));
             let node = self.histories.len() as u32;
             self.add_machine(cluster, datacenter);
-            self.plan_in(cluster, NOTICED_US + random.below(LOAD_US / 4), move |world, cluster| {
+            self.plan_in(cluster, random.below(LOAD_US / 4), move |world, cluster| {
                 world.order(cluster, Command::Join { node, capacity: 1 });
                 world.order(cluster, Command::Apply);
             });
@@ -59,8 +59,6 @@ impl World {
                 while goes_on(&caller, PAUSE_US_MAX, until_us).await {
                     let (work, partition) =
                         (caller.link.pick(&Work::ALL), caller.link.below(u64::MAX));
-                    // Pages cannot ask a learner, so they need both staying owners of a virtual node that moves.
-                    let work = if work == Work::Page && has_join { Work::Get } else { work };
                     let outcome = caller.perform(work, &partition.to_string(), "").await;
                     judge(outcome.err().map(|it| it.text));
                 }

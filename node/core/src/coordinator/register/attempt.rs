@@ -18,7 +18,7 @@ use crate::messages::peer::PeerHead;
 use crate::shard::register_keys::{LentToRound, RegisterKeys};
 use crate::turn::Turn;
 
-/// The age of an attempt from which on it no longer waits for busy disks.
+/// The longest time for which [`RegisterOperation::repeat_unless_queued`] puts off the next attempt.
 const QUEUED_MS_MAX: u64 = 750;
 
 impl RegisterOperation {

@@ -3,6 +3,7 @@
 use quoit_ring::{HybridTime, NodeId};
 
 use super::{ROUND_SLOTS, ScanOperation, ScanParts};
+use crate::coordinator::may_send_rows;
 use crate::messages::peer::{Detail, PeerPage};
 use crate::replica::ReplicaRequest;
 use crate::turn::{Turn, expiry};
@@ -39,7 +40,7 @@ impl ScanOperation {
         let tally = &self.parts.tally;
         let is_free = |node: &NodeId| {
             tally.is_unasked(*node)
-                && !tally.is_learner(*node)
+                && may_send_rows(*node, tally, self.parts.level, turn.cluster)
                 && self.parts.can_ask(*node, turn.cluster)
                 // Such a node may have connected since the run began.
                 && !(self.passing.is_some() && turn.cluster.liveness.is_previous(*node))

@@ -54,7 +54,8 @@ impl ScanOperation {
     /// What follows a stretch without an item; `None` for another stretch.
     pub(super) fn first_passing(&self, turn: &Turn<'_>) -> Option<Passing> {
         let at = self.parts.expired_at(turn)?;
-        let may_pass = !turn.cluster.has_previous_release();
+        // A learner without data would count, although it does not hold the deletions.
+        let may_pass = !turn.cluster.has_previous_release() && !self.parts.tally.is_joint();
         (may_pass && self.stretch_rows >= STRETCH_ROWS_MIN).then(|| Passing {
             rows_max: FIRST_ROWS,
             at,

@@ -85,7 +85,9 @@ impl ScanOperation {
                 && turn.cluster.is_reachable(**node)
                 && self.parts.tally.lacks_holder(**node, holders, 0)
         };
-        if let Some(&node) = self.order.iter().find(free) {
+        // A replica that has not even sent its page is probably slow.
+        let is_slow = |node: &&NodeId| self.parts.tally.is_waiting(**node);
+        if let Some(&node) = self.order.iter().filter(free).min_by_key(is_slow) {
             self.write_back(row, node, None, turn);
         }
     }
