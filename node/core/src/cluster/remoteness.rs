@@ -47,6 +47,10 @@ impl Remoteness {
 }
 
 impl Cluster {
+    pub(crate) fn reachable_members(&self) -> impl Iterator<Item = NodeId> {
+        self.consensus.members().filter(|it| self.is_reachable(*it))
+    }
+
     /// The connected members in this node's datacenter.
     pub(crate) fn near_peers(&self) -> impl Iterator<Item = NodeId> {
         let is_near = |it: &NodeId| *it != self.own() && !self.is_far(*it);
@@ -74,7 +78,7 @@ impl Cluster {
 
     /// The failure for the requests of clients, if this shard is remote, and most other members that it reaches are not slow.
     pub(crate) fn remoteness_refusal(&self) -> Option<Failure> {
-        let others = self.consensus.members().filter(|it| self.liveness.is_connected(*it));
+        let others = self.reachable_members().filter(|it| *it != self.own());
         let is_refused =
             self.process.remoteness.is_remote && self.is_slower_than_most(self.own(), others);
         is_refused.then(|| {

@@ -303,7 +303,6 @@ impl NodeCore {
         self.cluster.liveness.set_stopped(from, false);
         self.cluster.liveness.on_clock(from, ping.wall, now.instant);
         self.cluster.liveness.on_epoch(from, ping.epoch);
-        self.cluster.liveness.set_slow(from, ping.is_slow);
         self.cluster.epochs.note(ping.epoch, now.instant);
         if ping.epoch <= self.cluster.consensus.epoch() {
             self.cluster.liveness.on_agreement(from);
@@ -311,6 +310,7 @@ impl NodeCore {
         self.cluster.consensus.on_epoch_seen(from, ping.epoch, now.instant, effects);
         self.check_clock(now);
         self.on_life_reported(from, ping.life, ping.remembered, now, effects);
+        self.follow_slowness(from, ping.is_slow, now, effects);
     }
 
     pub(super) fn send_ping(&mut self, to: NodeId, now: Now, effects: &mut Effects) {

@@ -21,12 +21,29 @@ impl NodeCore {
             self.probe(to, now, effects);
         }
         for node in findings.silent {
-            for id in self.shard.operations.ids() {
-                self.with_operation(id, now, effects, |it, turn, lent| {
-                    it.on_silent(node, turn, lent)
-                });
-            }
+            self.stop_waiting_for(node, now, effects);
             self.shard.register_keys.intents.on_peer_lost(node, &mut turn!(self, now, effects));
+        }
+    }
+
+    /// A peer has said whether it is slow. Requests that have chosen it before it knew that go on without it.
+    pub(super) fn follow_slowness(
+        &mut self,
+        node: NodeId,
+        is_slow: bool,
+        now: Now,
+        effects: &mut Effects,
+    ) {
+        let was_slow = self.cluster.liveness.is_slow(node);
+        self.cluster.liveness.set_slow(node, is_slow);
+        if !was_slow && self.cluster.is_slower_than_most(node, self.cluster.reachable_members()) {
+            self.stop_waiting_for(node, now, effects);
+        }
+    }
+
+    fn stop_waiting_for(&mut self, node: NodeId, now: Now, effects: &mut Effects) {
+        for id in self.shard.operations.ids() {
+            self.with_operation(id, now, effects, |it, turn, lent| it.on_silent(node, turn, lent));
         }
     }
 

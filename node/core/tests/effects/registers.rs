@@ -10,7 +10,7 @@ use quoit_core::event::{StorageAnswer, StorageRequest};
 use quoit_core::operation::not_done;
 use quoit_core::peer::{
     AskPromise, ChangeForwarded, Detail, Forward, Forwarded, HandOver, PeerAccept, PeerMessage,
-    PeerPromise, Refusal, RepairHead,
+    PeerPromise, Ping, Refusal, RepairHead,
 };
 use quoit_core::{Effect, Effects, Event, Now};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
@@ -134,6 +134,19 @@ fn writes_and_changes_go_to_the_node_that_coordinates_their_key() {
     let answers = answers(&bench.peer(2, *request, changed(None)));
     assert!(matches!(&answers[..], [(9, ClientResponse::Changed(_))]), "{answers:?}");
     assert_eq!(bench.core.operation_count(), 0);
+}
+
+#[test]
+fn a_change_does_not_wait_for_a_coordinator_that_turns_out_to_be_slow() {
+    let mut bench = Bench::new(ConflictPolicy::Register);
+    let change = change_of(&bench, key_of(&bench, 2));
+    assert!(is_forwarded_to(2, &bench.ask(9, change)));
+    let ping = Ping { is_slow: true, ..crate::bench::ping() };
+    let answers = answers(&bench.peer(2, 0, ping));
+    assert!(
+        matches!(&answers[..], [(9, ClientResponse::Failure(it))] if it.unknown),
+        "{answers:?}"
+    );
 }
 
 #[test]
