@@ -1,5 +1,7 @@
 //! A node that is killed or paused is silent, and its connections last for seconds. Nobody waits for that.
 
+use std::collections::BTreeSet;
+
 use quoit_ring::{ConflictPolicy, TableId};
 
 use crate::feeds::{Tracked, feed};
@@ -40,18 +42,18 @@ fn transactions_whose_coordinator_dies_are_done_within_a_second() {
     assert!(seen.last_error.is_none() && seen.slowest_ms <= 1_000, "{seen:?}");
 }
 
-/// Twelve callers write about 400 times a second to a table with a feed, and every second write is for the same key. One node is paused for
-/// this time. No write may fail or take long. Returns how many events each node has published in the last 500 ms.
-fn play_busy_feed(nodes: u64, (paused, pause_ms): (u64, u64), load_ms: u64) -> Vec<u64> {
+/// Twelve callers write about 400 times a second to a table with a feed. One write in `busy_one_in` is for the same key. One node is paused
+/// for 10 s. No write may fail or take long. Returns how many events each node has published in the last 500 ms.
+fn play_busy_feed(nodes: u64, paused: u64, busy_one_in: u64, load_ms: u64) -> Vec<u64> {
     let Tracked { mut world, table } =
         Tracked::in_world(World::new(1, nodes), ConflictPolicy::Register, vec![feed(1)]);
-    // Publishers are always at work.
-    world.ids().into_iter().for_each(|id| world.slow_down_disk(id, 2));
+    // The busy key has further events whenever a batch is finished.
+    world.ids().into_iter().for_each(|id| world.slow_down_disk(id, 8));
     world.start_sessions();
-    let name = |number| if number % 2 == 0 { "total".to_owned() } else { format!("key {number}") };
+    let name = move |number| format!("key {}", if number % busy_one_in == 0 { 0 } else { number });
     let mut callers = Callers::new(12, 20, move |number| addition_of(table, &name(number)));
     callers.run_ms(&mut world, 200);
-    world.pause(node(paused), pause_ms);
+    world.pause(node(paused), 10_000);
     callers.run_ms(&mut world, load_ms - 500);
     let published = |world: &World, id| world.core(id).counters().published_events;
     let before = Vec::from_iter(world.ids().into_iter().map(|id| (id, published(&world, id))));
@@ -63,22 +65,24 @@ fn play_busy_feed(nodes: u64, (paused, pause_ms): (u64, u64), load_ms: u64) -> V
 
 #[test]
 fn a_silent_node_does_not_hold_up_a_feed_until_a_busy_key_is_refused() {
-    (1..=3).for_each(|paused| _ = play_busy_feed(3, (paused, 10_000), 1_800));
+    (1..=3).for_each(|paused| _ = play_busy_feed(3, paused, 2, 2_800));
 }
 
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_silent_publisher_is_replaced_also_by_nodes_that_ask_it_nothing_else() {
-    (1..=7).for_each(|paused| _ = play_busy_feed(7, (paused, 10_000), 2_500));
+    (1..=7).for_each(|paused| _ = play_busy_feed(7, paused, 1, 2_500));
 }
 
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn after_a_long_pause_the_first_publisher_has_its_busy_lane_again_at_once() {
-    for paused in 1..=3 {
-        let published = play_busy_feed(3, (paused, 10_000), 13_000);
-        assert_eq!(published.iter().filter(|it| **it > 0).count(), 1, "n{paused}: {published:?}");
+    let mut publishers = BTreeSet::new();
+    for (paused, busy_one_in) in (1..=3).flat_map(|paused| [(paused, 1), (paused, 2)]) {
+        let published = play_busy_feed(3, paused, busy_one_in, 12_500);
+        publishers.extend((1..=3).zip(published).filter(|it| it.1 > 0).map(|(id, _)| id));
     }
+    assert_eq!(publishers.len(), 1, "whichever node was paused: {publishers:?}");
 }
 
 #[test]

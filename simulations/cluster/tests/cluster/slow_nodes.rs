@@ -4,7 +4,7 @@ use quoit_core::peer::{Decided, Echo, Probe};
 use quoit_protocol::delays::Delayed;
 use quoit_protocol::{ClientRequest, ClientResponse, FailureCode, TableChange};
 use quoit_ring::layout::Staged;
-use quoit_ring::{ConflictPolicy, TableId};
+use quoit_ring::{ClusterRecord, ConflictPolicy, TableId};
 
 use crate::closings::often;
 use crate::membership::change_member;
@@ -132,14 +132,24 @@ fn check_passes_writes_on(world: &mut World, table: TableId) {
     assert!(matches!(world.answer(request), Some(ClientResponse::Written(_))));
 }
 
-#[test]
-fn a_replica_that_is_left_behind_does_not_cut_short_the_wait_for_the_others() {
-    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Register));
+/// Tells all nodes of the next record, which n3 does not save for long.
+fn leave_third_behind(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
     world.slow_down_documents(node(3), 10_000);
-    let options = options(ConflictPolicy::Latest);
-    world.change_tables(node(1), TableChange::Create { name: "new".to_owned(), options });
-    world.run_ms(1_000);
-    world.slow_down_disk(node(2), 200);
+    let mut record = world.record(node(1)).clone();
+    record.epoch.0 += 1;
+    change(&mut record);
+    for (from, to) in [(2, 1), (1, 2), (1, 3)] {
+        world.tell(node(from), node(to), Box::new(Decided { record: record.clone().into() }));
+    }
+    world.run_ms(50);
+}
+
+/// Checks that a round at n1 takes one attempt, although n3 has lagged for this time and these disks take 100 ms.
+fn check_one_attempt(lag_ms: u64, slow: &[u64]) {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Register));
+    leave_third_behind(&mut world, |_| {});
+    world.run_ms(lag_ms);
+    slow.iter().for_each(|id| world.slow_down_disk(node(*id), 100));
     let name = (0..).map(named).find(|it| world.coordinators(table, it.as_bytes())[0] == node(1));
     let before = world.core(node(1)).counters().round_attempts;
     world.put(node(1), table, put(name.expect("n1 has keys"), "v")).expect("two follow");
@@ -147,16 +157,20 @@ fn a_replica_that_is_left_behind_does_not_cut_short_the_wait_for_the_others() {
 }
 
 #[test]
+fn a_replica_that_is_left_behind_does_not_cut_short_the_wait_for_the_others() {
+    check_one_attempt(1_000, &[2]);
+}
+
+#[test]
+fn a_replica_that_has_just_begun_to_lag_does_not_cut_short_the_wait_for_the_own_disk() {
+    check_one_attempt(0, &[1, 2]);
+}
+
+#[test]
 fn a_node_that_still_saves_a_change_of_the_owners_begins_no_write() {
     let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Siblings));
-    world.slow_down_documents(node(3), 10_000);
-    let mut record = world.record(node(1)).clone();
-    record.epoch.0 += 1;
-    record.configurations[world.vnode_of("k").0 as usize].0 += 1;
-    for (from, to) in [(2, 1), (1, 2), (1, 3)] {
-        world.tell(node(from), node(to), Box::new(Decided { record: record.clone().into() }));
-    }
-    world.run_ms(50);
+    let vnode = world.vnode_of("k").0 as usize;
+    leave_third_behind(&mut world, |record| record.configurations[vnode].0 += 1);
     let failure = world.put(node(3), table, put("k", "v")).expect_err("it cannot finish");
     assert!(!failure.unknown, "{failure:?}");
 }
