@@ -52,12 +52,20 @@ fn requests_succeed_and_writes_are_performed_once_while_configurations_change() 
         for key in KEYS {
             let (writer, reader) =
                 (node(1 + world.random.below(3)), node(1 + world.random.below(3)));
-            let write = Put { deadline_ms: Some(10_000), ..put(key, key) };
-            let request = world.send_put(writer, table, write);
+            let write = || Put { deadline_ms: Some(10_000), ..put(key, key) };
+            let request = world.send_put(writer, table, write());
             for _ in 0..world.random.below(4) {
                 disturb(&mut world, &mut record);
             }
-            let written = world.written(request);
+            let mut written = world.written(request);
+            // A node that is still saving the new number begins no write. Clients then ask again.
+            if written
+                .as_ref()
+                .is_err_and(|it| !it.unknown && it.message.contains("does not follow yet"))
+            {
+                world.run_ms(10);
+                written = world.put(writer, table, write());
+            }
             assert!(written.is_ok(), "seed {seed}, {key}: {written:?}");
             disturb(&mut world, &mut record);
             assert_eq!(world.read(reader, table, key), [key], "seed {seed}");
