@@ -209,11 +209,11 @@ fn check_export(up: &Up, scratch: &Path) {
     assert_eq!(up.run(&["export", "orders"]).lines().count() as u64, KEYS + 1);
 
     let import = |table| vec!["import", &file, "--restore", "--create", "--table", table];
-    // The second import meets the index, which would refuse one of the stored values.
     up.run(&import("imported"));
+    check_events(up, "imported");
+    // The second import meets the index, which would refuse one of the stored values. It writes the others again.
     up.run(&[import("imported"), vec!["--merge", "--yes"]].concat());
     check_copy(up, "imported");
-    check_events(up, "imported");
     up.fails(
         &[import("wrong"), vec!["--policy", "latest"]].concat(),
         2,
