@@ -30,7 +30,7 @@ impl SavedWhole {
         self.failed.is_some_and(|failed| epoch < failed)
     }
 
-    /// The name and the content of the document that holds `record` from now on.
+    /// Returns the file name and the bytes with which `record` is saved: as changes, or whole.
     pub(super) fn document_for(
         &mut self,
         record: &ClusterRecord,
