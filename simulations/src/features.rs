@@ -29,8 +29,8 @@ macro_rules! features {
             /// All features.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Share of the runs that draw the feature, in percent.
-            fn percent(self) -> u64 {
+            /// Share of the ordinary runs that draw the feature, in percent.
+            pub(crate) fn percent(self) -> u64 {
                 match self {
                     $(Self::$name => $percent,)*
                 }
@@ -155,8 +155,8 @@ Transactions = 20,
 impl Feature {
     /// Whether the run of a seed draws this feature. Each feature has a random stream of its own, so a new feature
     /// changes no other draw.
-    pub(crate) fn is_drawn(self, seed: u64) -> bool {
-        stream(seed, &format!("{self:?}"), 0).below(100) < self.percent()
+    pub(crate) fn is_drawn(self, seed: u64, percent: u64) -> bool {
+        stream(seed, &format!("{self:?}"), 0).below(100) < percent
     }
 
     /// Whether a schedule has this feature.

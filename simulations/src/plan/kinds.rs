@@ -13,6 +13,7 @@ mod expiry;
 mod feeds;
 mod items;
 mod long_values;
+mod losses;
 mod members;
 mod objects;
 mod power;
@@ -79,11 +80,13 @@ pub enum Kind {
     SlowNodes,
     /// Far too many callers meet weak disks. Nothing else fails.
     Overload,
+    /// Data is damaged and disks are lost, while members and datacenters change and tables have feeds.
+    Losses,
 }
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Expiry,
         Self::Tables,
         Self::LongValues,
@@ -105,6 +108,7 @@ impl Kind {
         Self::Names,
         Self::SlowNodes,
         Self::Overload,
+        Self::Losses,
     ];
 
     /// The kinds that the swarm draws. Each has the seeds that leave the second number as the remainder
@@ -177,6 +181,7 @@ pub(super) fn draw(seed: u64, kind: Kind) -> Schedule {
             *program = Some((schedule.tables[0].replication, Vec::new()));
             (extras.has_jobs, extras.pauses_jobs) = (true, true);
         }
+        Kind::Losses => schedule = losses::draw(seed),
         Kind::Objects => objects::plan_run(&mut schedule),
         Kind::Transactions => transactions::plan_run(&mut schedule),
     }

@@ -15,11 +15,12 @@ use super::focus::{plan_disk_losses, plan_old_merges, plan_sloppy_tables};
 use super::load::{crowd_vnodes, draw_operations, enlarge_values};
 use super::member_mix::{changes_members, plan_member_changes};
 use super::{Action, BUCKET_ENDS_MS, Kind, Profile, Rarities, Schedule, kinds, stream, wide};
+use crate::features::Feature;
 
 /// Draws the schedule of a seed. The same seed and profile always give the same schedule.
 pub fn draw(seed: u64, profile: Profile) -> Schedule {
     let kind = match profile {
-        Profile::Wide => return wide::draw(seed),
+        Profile::Wide => return wide::draw(seed, Feature::percent),
         Profile::Only(kind) => Some(kind),
         Profile::Swarm => Kind::of_seed(seed),
         Profile::Small | Profile::Calm | Profile::Endurance { .. } => None,

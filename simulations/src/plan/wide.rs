@@ -42,19 +42,21 @@ struct Run {
     schedule: Schedule,
     /// Length of the load.
     length_ms: u64,
+    /// The share of such runs that draw each feature, in percent.
+    percent: fn(Feature) -> u64,
 }
 
 impl Run {
     fn has(&self, feature: Feature) -> bool {
         use Feature::*;
-        feature.is_drawn(self.schedule.seed)
+        feature.is_drawn(self.schedule.seed, (self.percent)(feature))
             || (matches!(feature, Items | Feeds | Indexes | Transactions | Quotas)
                 && self.has_whole_table())
     }
 
     /// Whether one table has what that of a real program has: a schema, expiry, a feed, both kinds of index, transactions and a quota.
     fn has_whole_table(&self) -> bool {
-        self.schedule.seed % 10 == 7
+        self.schedule.seed % 10 == 7 && (self.percent)(Feature::Quotas) > 0
     }
 
     /// The erasure code of the bucket. It is no feature of its own, because it cannot meet those of datacenters.
@@ -88,8 +90,8 @@ impl Run {
     }
 }
 
-/// Draws the schedule of a seed.
-pub(super) fn draw(seed: u64) -> Schedule {
+/// Draws the schedule of a seed. `percent` is the share of the runs that have a feature.
+pub(super) fn draw(seed: u64, percent: fn(Feature) -> u64) -> Schedule {
     let mut random = stream(seed, "wide", 0);
     let schedule = Schedule {
         seed,
@@ -117,7 +119,7 @@ pub(super) fn draw(seed: u64) -> Schedule {
         expects_loss: false,
         datacenters: None,
     };
-    let mut run = Run { schedule, length_ms: 14_000 + random.below(12_000) };
+    let mut run = Run { schedule, length_ms: 14_000 + random.below(12_000), percent };
     draw_settings(&mut run);
     place_machines(&mut run);
     operator::plan(&mut run);
