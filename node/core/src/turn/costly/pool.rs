@@ -38,6 +38,8 @@ pub(super) struct Pool {
 #[derive(Debug, Default, Clone, Copy)]
 struct Finished {
     units: u64,
+    /// The sum of the times that these units have taken.
+    unit_ms: u64,
     /// The time that the quickest one has taken.
     quickest_ms: Option<u64>,
 }
@@ -71,7 +73,9 @@ impl Pool {
         let lately = present.units + before.units * (wanted_ms - now.ms_since(began)) / wanted_ms;
         // A pool that was idle has done that in less time.
         let within_ms = now.ms_since(self.busy_since).clamp(MEASURED_MS_MIN, wanted_ms);
-        needed <= lately * wanted_ms.min(allowed_ms) / within_ms
+        // Requests that began together also end together. They were the work of their whole time, however short the interval is.
+        let mean_ms = (present.unit_ms + before.unit_ms) / (present.units + before.units).max(1);
+        needed <= lately * wanted_ms.min(allowed_ms) / within_ms.max(mean_ms)
     }
 
     /// The time of the quickest request that was finished lately, if the pool is crowded.
@@ -109,7 +113,9 @@ impl Pool {
     pub(super) fn on_done(&mut self, units: usize, since: Instant, wanted_ms: u64, now: Instant) {
         let ([present, before], began) = self.intervals(wanted_ms, now);
         let quickest_ms = Some(now.ms_since(since).min(present.quickest_ms.unwrap_or(u64::MAX)));
-        self.finished = [Finished { units: present.units + units as u64, quickest_ms }, before];
+        let unit_ms = present.unit_ms + units as u64 * now.ms_since(since);
+        self.finished =
+            [Finished { units: present.units + units as u64, unit_ms, quickest_ms }, before];
         self.interval_began = Some(began);
         self.last_ms = now.ms_since(since);
         // Much older requests stand in no queue with this one. They wait for a key or a replica, and must not keep out the others.
@@ -172,6 +178,13 @@ mod tests {
             pool.on_done(1, at(9_000), WANTED_MS, at(9_075));
         }
         assert_eq!(fill(&mut pool, 5_000, at(9_075)), 640);
+    }
+
+    #[test]
+    fn slow_requests_that_end_together_do_not_make_room_for_as_many() {
+        let (mut pool, now) = (Pool::default(), Instant(0).plus_ms(3_000));
+        (0..800).for_each(|_| pool.on_done(1, Instant(0), WANTED_MS, now));
+        assert_eq!(fill(&mut pool, 5_000, now), 200);
     }
 
     #[test]
