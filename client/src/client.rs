@@ -21,8 +21,8 @@ use quoit_protocol::snapshot::{
 };
 use quoit_protocol::transaction::TransactionId;
 use quoit_protocol::{
-    AcceptLoss, AskRecord, AskRepair, AskStatus, Body, ChangeTables, ClientRequest, Limits,
-    RunScrub, TableChange, status::NodeStatus,
+    AcceptLoss, AskLosses, AskRecord, AskRepair, AskStatus, Body, ChangeTables, ClientRequest,
+    Limits, Losses, RunScrub, TableChange, status::NodeStatus,
 };
 use quoit_ring::{ClusterRecord, HybridTime, Level, NodeId, TableId, VnodeIndex};
 use quoit_session::{Answer, Operation, OperationError, Request, Retry, Service};
@@ -333,9 +333,9 @@ impl Client {
         Ok(self.ask_node(node, AskRecord::default()).await?.time)
     }
 
-    /// Accepts that a node has lost data which the other replicas cannot restore: the node's replica of this virtual
-    /// node, or of all with `None`, counts again at once. Acknowledged writes that no other replica has are then
-    /// lost for good.
+    /// Gives up the data that a node waits for and cannot get back, in this virtual node, or in all with `None`. Acknowledged writes
+    /// that no intact replica has are then lost for good. This needs a majority of the voting members. The node counts again
+    /// once it has what the remaining replicas hold.
     ///
     /// ```
     /// # quoit_sandbox::with_client(async |client| {
@@ -351,6 +351,16 @@ impl Client {
         vnode: Option<VnodeIndex>,
     ) -> Result<NodeStatus, StatusError> {
         Ok(*self.ask_node(node, AcceptLoss { vnode }).await?)
+    }
+
+    /// The data that a node cannot get back, for `quoit repair accept-loss`.
+    #[doc(hidden)]
+    pub async fn losses(
+        &self,
+        node: NodeId,
+        vnode: Option<VnodeIndex>,
+    ) -> Result<Losses, StatusError> {
+        self.ask_node(node, AskLosses { vnode }).await
     }
 
     /// Asks this node how far its replicas are in sync with the others, or starts a comparison.

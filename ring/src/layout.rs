@@ -39,6 +39,7 @@ mod draft;
 mod encoding;
 mod groups;
 mod levelling;
+mod losses;
 mod marks;
 mod numbers;
 mod planner;
@@ -60,6 +61,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::changes::{MOVES_PER_CHANGE_MAX, Rejected, apply};
+pub use self::losses::{Loss, Lost};
 pub use self::marks::{Mark, Marks};
 pub use self::numbers::changed_without_number;
 pub use self::planner::plan;
@@ -111,6 +113,9 @@ pub struct Layout {
     /// The seats that may lack fragments.
     #[serde(default)]
     pub marks: Marks,
+    /// The accepted losses that have not had their whole effect yet, ascending.
+    #[serde(default)]
+    pub losses: Vec<Loss>,
 }
 
 /// The transfer of one seat of one virtual node.
@@ -225,6 +230,10 @@ pub enum Change {
     Ready(NodeId, Epoch),
     /// Clears those of these marks that are unchanged, because their fragments are rebuilt.
     Rebuilt(Marks),
+    /// Gives up data that cannot be repaired, and interrupts the tracked tables that may lose writes by it.
+    AcceptLoss(Vec<Loss>),
+    /// Ends accepted losses. Proposed by their member when it needs them no more.
+    EndLoss(Vec<Loss>),
 }
 
 impl Layout {
@@ -241,6 +250,7 @@ impl Layout {
         is_separate: false,
         rescalings: Vec::new(),
         marks: Marks::new(),
+        losses: Vec::new(),
     };
 
     /// Whether a member is to leave, alive or dead. Such a member gets no seats.
@@ -304,6 +314,9 @@ impl Layout {
         }
         if self.marks.keys().any(|vnode| vnode.0 >= record.vnodes.get()) {
             return wrong("a mark is of an unknown virtual node");
+        }
+        if !self.losses.is_sorted() || !self.losses.iter().all(|it| it.is_well_formed(record)) {
+            return wrong("its accepted losses are not in order");
         }
         self.check_moves(record)?;
         self.check_rescalings(record)

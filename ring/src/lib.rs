@@ -75,6 +75,7 @@ pub use replicas::Replicas;
 pub use shards::{SEATS_WANTED, ShardCount, ShardCountError, ShardId, Shards};
 pub use size_text::bytes_text;
 pub use spelling::{Misspelling, check_spelling};
+pub use table::gaps::Gap;
 pub use table::kind::{KindFacts, TableKind};
 pub use table::{
     ConflictPolicy, DefaultTtl, ParsePolicyError, SchemaError, SchemaKey, SchemaKeyType,

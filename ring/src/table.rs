@@ -262,6 +262,8 @@ pub struct Table {
     pub seat: Option<u8>,
     /// Whether the table holds volumes: its keys are their catalog and cuts, and a companion has their bytes.
     pub has_volumes: bool,
+    /// For a table of volumes: where accepted losses may have taken keys.
+    pub gaps: Vec<gaps::Gap>,
     /// The limits of the table's rate and size. In the record that clients get, the quotas of its prefixes are included: see
     /// [`Table::own_quota`].
     pub quota: Quota,
@@ -299,6 +301,7 @@ impl Table {
             bucket: None,
             seat: None,
             has_volumes: false,
+            gaps: Vec::new(),
             quota: Quota::default(),
             shared_quotas: None,
             replica_choice: ReplicaChoice::Unknown,
@@ -391,6 +394,7 @@ impl Table {
 }
 
 mod encoding;
+pub(crate) mod gaps;
 pub(crate) mod kind;
 mod schema;
 

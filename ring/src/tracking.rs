@@ -31,7 +31,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::change::{FeedOptions, TrackingChange, TrackingError};
-pub use self::history::{History, Lifetime, Window};
+pub use self::history::{Breaks, History, Lifetime, Window};
 pub use self::index::{Index, IndexDefinition, IndexField, IndexKind, IndexProjection};
 pub use self::phases::{Sweep, SweepKind, TrackingStep};
 pub use self::restore::{Restore, RestoreState};

@@ -77,6 +77,7 @@ mod room;
 mod rows;
 mod runs;
 mod scan;
+mod scope;
 mod scrub;
 mod separation;
 mod shedding;
@@ -110,7 +111,7 @@ pub use compare::{
     ChangeSearch, KeySpan, Range, Reconciliation, Root, RootsCompared, Row, Survey, Unknown,
 };
 pub use dead_runs::{DEAD_ROWS_MAX, DeadRun, DeadRunSearch};
-pub use distrust::{Distrust, PlacementSet};
+pub use distrust::{Cause, DistrustList};
 pub use due::{DueKey, DueKeys, DueSearch};
 pub use flags::{FlagChange, FlagState};
 pub use flushed::{FlushedError, distrusting, trusting_nothing};
@@ -132,6 +133,7 @@ pub use report::{OpenError, StoreReport};
 pub use rows::RowSearch;
 pub use runs::BootId;
 pub use runs::RUN_FILE;
+pub use scope::{PlacementSet, Scope};
 pub use scrub::{ScrubStep, Scrubbed};
 pub use shedding::{Expired, Shedding};
 pub use stand_ins::FallbackWrite;

@@ -32,6 +32,7 @@ mod item_edit;
 mod json;
 mod key_change;
 mod load;
+mod losses;
 mod members;
 mod notation;
 mod overview;
@@ -64,6 +65,7 @@ pub use item_edit::{WrittenAction, WrittenEdit};
 pub use json::{datacenters_json, holder_json, nodes_json, put_bytes, put_size, size_json};
 pub use key_change::{ChangeDone, KeyChange};
 pub use load::Load;
+pub use losses::{acceptance_text, interruption_text};
 pub use members::{
     Changes, CopyRates, Disks, KnownChanges, Learner, PlanRow, Proposal, RackChanges,
     ReplicaChange, ReplicaPlan, staged_in, staged_text,

@@ -2,6 +2,10 @@
 //!
 //! The node carries out an order by itself, and starts again for it. So the command may be interrupted.
 
+mod risk;
+
+use self::risk::Losses;
+use crate::members::newest_record;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,7 +24,6 @@ use crate::members::{MemberName, member_ids};
 use crate::output::{Output, note};
 use crate::progress::Lines;
 use crate::render::Grid;
-use crate::repair::losses::Losses;
 
 /// The word that the user types to give up a directory.
 const CONFIRMATION: &str = "replace";
@@ -119,7 +122,8 @@ async fn replace(
     let mut consequences =
         format!("{node} gives up the data of {directory} for good, and starts again");
     if let Some(failed) = listed.filter(|it| it.problem.is_some()) {
-        let risk = Losses::ask(client).await.of_directory(node, failed);
+        let risk =
+            Losses::ask(client, newest_record(client).await?).await.of_directory(node, failed);
         consequences = format!("{consequences}; {risk}");
     }
     consent.require(client, &consequences, CONFIRMATION)?;

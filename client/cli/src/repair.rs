@@ -1,22 +1,22 @@
 //! `quoit repair`: shows how far replicas are in sync, starts a comparison, and accepts the loss of data that no
 //! replica has any more.
 
-pub(crate) mod losses;
 mod rounds;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use quoit_admin::acceptance_text;
 use quoit_client::{Client, StatusError};
+use quoit_protocol::members::MembersChange;
 use quoit_protocol::status::NodeStatus;
 use quoit_ring::VnodeIndex;
 use serde_json::{Value, json};
 
-use self::losses::Losses;
 use crate::command;
 use crate::consent::Consent;
 use crate::failure::CommandError;
-use crate::members::MemberName;
+use crate::members::{MemberName, newest_record};
 use crate::output::Output;
 
 /// The word that the user types to accept a loss.
@@ -26,6 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of requests for the node's status after a loss was accepted. Then the command prints the last
 /// answer.
 const POLLS_MAX: u32 = 100;
+/// How long the command waits for a node that is still finding out what it cannot repair.
+const REPAIR_PATIENCE: Duration = Duration::from_secs(15);
+/// Pause between two requests for its losses. Each has the node compare itself with the others.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Show whether replicas are in sync, compare them now, or accept a loss of data.
 #[derive(Debug, Args)]
@@ -40,12 +44,12 @@ enum RepairAction {
     Status(rounds::StatusArguments),
     /// Compare replicas now, and merge what differs.
     Run(rounds::RunArguments),
-    /// Let a node that has lost its data count again, although not enough other replicas could refill it.
+    /// Give up the data that a node waits for and cannot get back.
     ///
-    /// Data that the other replicas have lost too is then gone for good. If members were removed from the cluster
-    /// before, make sure that they are off.
+    /// That is what only lost, damaged or removed replicas had. What the others can still repair is not concerned. If members were
+    /// removed from the cluster before, make sure that they are off. The change needs a majority of the voting members.
     ///
-    /// The feeds of the tables concerned end, and their indexes are built anew. The command first says what is given up.
+    /// The command first names the tables, feeds, indexes and histories concerned.
     AcceptLoss(AcceptLossArguments),
 }
 
@@ -92,17 +96,25 @@ async fn accept_loss(
 ) -> Result<(), CommandError> {
     let node = arguments.node.id(client).await?;
     let vnode = vnode_of(client, arguments.selection.vnode)?;
-    if client.record().member(node).is_some() {
-        let loss = Losses::ask(client).await.of_acceptance(node, vnode);
-        arguments.consent.require(client, &loss, CONFIRMATION)?;
+    let patience = tokio::time::Instant::now() + REPAIR_PATIENCE;
+    let mut found = client.losses(node, vnode).await.map_err(to_command_error)?;
+    while found.is_repairing && tokio::time::Instant::now() < patience {
+        tokio::time::sleep(REPORT_INTERVAL).await;
+        found = client.losses(node, vnode).await.map_err(to_command_error)?;
     }
-    let mut status = client.accept_loss(node, vnode).await.map_err(to_command_error)?;
-    // The node stores the decision after it has answered, so ask until its status shows the change.
+    let text = acceptance_text(&newest_record(client).await?, node, &found.losses)?;
+    arguments.consent.require(client, &text, CONFIRMATION)?;
+    let mut status = client.status(node).await.map_err(to_command_error)?;
+    // The node gives up exactly what was shown, whatever it has lost since.
+    client.change_members(Some(node), MembersChange::AcceptLoss(found.losses)).await?;
+    // The node repairs after it has answered, so ask until its status shows the change.
     // With `--vnode`, one virtual node less must be recovering; with `--all`, none may be left.
     let recovering_max =
         if vnode.is_some() { status.recovering_vnodes.saturating_sub(1) } else { 0 };
     for _ in 0..POLLS_MAX {
-        if status.recovering_vnodes <= recovering_max {
+        if status.recovering_vnodes <= recovering_max
+            && (vnode.is_some() || status.scrub.waiting == 0)
+        {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

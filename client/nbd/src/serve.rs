@@ -41,6 +41,9 @@ pub(crate) struct ServeArguments {
     /// Fence a server that runs, or was killed within the last 10 s. It loses the writes since its last flush.
     #[arg(long)]
     take_over: bool,
+    /// Where an accepted loss may have taken data, answer with what is left instead of an error: that may be older data, or zeros.
+    #[arg(long)]
+    salvage: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -66,7 +69,8 @@ pub(crate) async fn run(
     let mut signals = Signals::new()?;
     // A server that has started since the check is not fenced without consent either.
     let takes_over = arguments.take_over && (is_in_use || arguments.consent.is_given());
-    let opened = found.volumes.open(&found.name, takes_over, Tuning::of(&client.limits())).await;
+    let tuning = Tuning { salvages: arguments.salvage, ..Tuning::of(&client.limits()) };
+    let opened = found.volumes.open(&found.name, takes_over, tuning).await;
     let server = Arc::new(Server::new(found.name, opened.map_err(unless_taken_over)?));
     announce(&server, &listener.uri(), output);
     let serve = async {

@@ -8,10 +8,10 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use quoit_protocol::change::{ChangeId, ChangeKey, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{
-    Backoff, ClientResponse, Expiry, Export, ExportKeys, Get, GetPart, Got, Head, Key, KeyPage,
-    Page, Scan, ScanDescending, ScanFolders, Seen, Sibling, Write,
+    AskRecord, Backoff, ClientResponse, Expiry, Export, ExportKeys, Get, GetPart, Got, Head, Key,
+    KeyPage, Page, Scan, ScanDescending, ScanFolders, Seen, Sibling, Write,
 };
-use quoit_ring::{Companion, Level, TableId, VnodeIndex};
+use quoit_ring::{ClusterRecord, Companion, Level, TableId, VnodeIndex};
 use quoit_session::{Answer, Request};
 
 use crate::format::Stored;
@@ -99,6 +99,14 @@ pub async fn in_batches<'a, I, T>(
 }
 
 impl Table {
+    /// The newest cluster record that the client knows after it has asked a node.
+    pub async fn record(&self) -> Result<Arc<ClusterRecord>, Error> {
+        match self.cluster.perform(Request::new(AskRecord::default()), None).await?.answer {
+            Answer::Record(record) => Ok(record),
+            other => unreachable!("a request for the record has ended with {other:?}"),
+        }
+    }
+
     /// A companion of this table.
     pub fn companion(&self, companion: Companion) -> Self {
         Self { cluster: Arc::clone(&self.cluster), id: companion.of(self.id) }

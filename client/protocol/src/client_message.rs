@@ -23,9 +23,9 @@ use crate::table_change::ChangeTables;
 use crate::trace::{TraceId, Traced};
 use crate::transaction::{Transact, Transacted};
 use crate::{
-    AcceptLoss, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure, Get, GetPart,
-    Got, Head, KeyPage, Page, RunScrub, Scan, ScanDescending, ScanFolders, SpanPage, Write,
-    Written,
+    AcceptLoss, AskLosses, AskRepair, AskStatus, Body, Export, ExportKeys, ExportSpan, Failure,
+    Get, GetPart, Got, Head, KeyPage, Losses, Page, RunScrub, Scan, ScanDescending, ScanFolders,
+    SpanPage, Write, Written,
 };
 
 requests! {
@@ -68,6 +68,7 @@ requests! {
         AskNewerRecord(AskNewerRecord) = 56,
         AskKeptTables(AskKeptTables) = 57,
         AskTable(AskTable) = 58,
+        AskLosses(AskLosses) = 59,
     }
 }
 
@@ -123,6 +124,7 @@ crate::messages! {
         PartGaps(PartGaps) = 106,
         PastPage(Box<PastPage>) = 107,
         KeptTables(KeptTables) = 108,
+        Losses(Losses) = 109,
     }
 }
 
@@ -153,7 +155,8 @@ impl ClientResponse {
             | Self::Transacted(_)
             | Self::PartGaps(_)
             | Self::KeptTables(_)
-            | Self::Origins(_) => None,
+            | Self::Origins(_)
+            | Self::Losses(_) => None,
         }
     }
 }

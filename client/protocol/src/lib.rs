@@ -54,7 +54,7 @@ pub use page::{
     SpanPage,
 };
 pub use record::{AskNewerRecord, AskRecord, KnownTables, RecordAnswer, RecordDelta, SharedRecord};
-pub use repair::{AcceptLoss, AskRepair, RunScrub};
+pub use repair::{AcceptLoss, AskLosses, AskRepair, Losses, RunScrub};
 pub use seen::Seen;
 pub use status::AskStatus;
 pub use table_change::{ChangeTables, TableChange};

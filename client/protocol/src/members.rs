@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quoit_ring::layout::{
-    Marks, Plan, Rejected, Staged, planned_owners, recover, recover_accepted,
+    Loss, Marks, Plan, Rejected, Staged, planned_owners, recover, recover_accepted,
 };
 use quoit_ring::{Applicant, ClusterRecord, NodeId, Replicas, ShardCount, TableId};
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,7 @@ impl Describe for ChangeMembers {
                 MembersChange::Rescale(_) => "apply_replicas",
                 MembersChange::Shards(_) => "split_shards",
                 MembersChange::Rebuilt(_) => "clear_marks",
+                MembersChange::AcceptLoss(_) => "accept_loss",
             }),
         }
     }
@@ -86,6 +87,7 @@ impl Describe for ChangeMembers {
                 Some(staged.iter().map(|it| it.node().to_string()).collect::<Vec<_>>().join(" "))
             }
             MembersChange::Cancel => None,
+            MembersChange::AcceptLoss(losses) => losses.first().map(|it| it.node.to_string()),
             MembersChange::Shards(count) => Some(format!("{count} shards")),
             MembersChange::Rebuilt(marks) => Some(format!("{} vnodes", marks.len())),
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => {
@@ -131,6 +133,8 @@ pub enum MembersChange {
     Shards(ShardCount),
     /// Clear these marks, because a coder has rebuilt their fragments.
     Rebuilt(Marks),
+    /// Gives up the data that a node has [reported](crate::AskLosses) as lost.
+    AcceptLoss(Vec<Loss>),
 }
 
 impl MembersChange {

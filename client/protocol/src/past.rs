@@ -42,6 +42,20 @@ pub enum PastPart {
         /// The number of the batch; `None` for the latest one.
         number: Option<u64>,
     },
+    /// The keys of the history's batches in the head's virtual node, after this one. The page leaves them all open. Only for a history
+    /// with [breaks](quoit_ring::tracking::Breaks), which no cluster of the previous release has.
+    Batches(Option<Key>),
+}
+
+impl PastPart {
+    /// The batch with a key that [`PastPart::Batches`] has listed, unless its number is above `last`.
+    pub fn of_batch(key: &Key, last: u64) -> Option<Self> {
+        let number =
+            Some(u64::from_be_bytes(key.sort[..].try_into().ok()?)).filter(|it| *it <= last)?;
+        // The partition of a batch is that of its lane, and a part of its number.
+        let partition = key.partition.slice(..key.partition.len().checked_sub(size_of::<u64>())?);
+        Some(Self::Batch { partition, number: Some(number) })
+    }
 }
 
 /// The answer to [`ReadPast`].
@@ -102,7 +116,7 @@ impl Describe for ReadPast {
     fn facts(&self) -> Facts<'_> {
         Facts {
             target: match &self.part {
-                PastPart::Keys(_) => Target::Vnode(&self.head),
+                PastPart::Keys(_) | PastPart::Batches(_) => Target::Vnode(&self.head),
                 PastPart::Key(Key { partition, .. }) | PastPart::Batch { partition, .. } => {
                     Target::Partition(&self.head, partition)
                 }
@@ -121,7 +135,7 @@ impl Describe for ReadPast {
 
     fn measure(&self, report: &mut dyn FnMut(Part, usize)) {
         let bytes = match &self.part {
-            PastPart::Keys(key) => key.as_ref().map_or(0, Key::size_bytes),
+            PastPart::Keys(key) | PastPart::Batches(key) => key.as_ref().map_or(0, Key::size_bytes),
             PastPart::Key(key) => key.size_bytes(),
             PastPart::Batch { partition, .. } => partition.len(),
         };

@@ -1,5 +1,6 @@
 //! Questions and orders about the repair of one node.
 
+use quoit_ring::layout::Loss;
 use quoit_ring::{TableId, VnodeIndex};
 use serde::{Deserialize, Serialize};
 
@@ -7,8 +8,8 @@ use crate::facts::{Describe, Facts, Label, Needs, Repeat, Target};
 use crate::rights::Need;
 use crate::status::NodeStatus;
 
-/// Accepts that lost data of a node cannot be restored. The node's replicas count again at once. Acknowledged
-/// writes that the other replicas have lost as well are then gone for good. Answered by the node's status.
+/// Accepts the losses that a node would [report](AskLosses) now. Acknowledged writes that only the replicas have which are
+/// given up are then gone for good. Answered by the node's status, once the cluster record has the change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcceptLoss {
     /// The virtual node; `None` for all virtual nodes of the node.
@@ -36,6 +37,37 @@ impl Describe for AcceptLoss {
             self.vnode.map_or_else(|| "vnode all".to_owned(), |vnode| format!("vnode {}", vnode.0)),
         )
     }
+}
+
+/// Asks a node which data it cannot get back without an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AskLosses {
+    /// The virtual node; `None` for all virtual nodes of the node.
+    pub vnode: Option<VnodeIndex>,
+}
+
+impl Describe for AskLosses {
+    type Answer = Losses;
+
+    fn facts(&self) -> Facts<'_> {
+        Facts {
+            target: Target::Node,
+            needs: Needs::Other(Need::Observe),
+            repeat: Repeat::Hedged,
+            is_write: false,
+            label: Some(Label::Status),
+            audit: None,
+        }
+    }
+}
+
+/// The answer to [`AskLosses`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Losses {
+    /// The losses that are not accepted yet.
+    pub losses: Vec<Loss>,
+    /// Whether the node is still trying to repair further data, which may turn out to be lost too.
+    pub is_repairing: bool,
 }
 
 /// Has a node verify all its files and keys now. Answered by the node's status, in which the pass has begun.

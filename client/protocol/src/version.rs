@@ -4,6 +4,7 @@ use quoit_ring::backup::BackupChange;
 
 use crate::access::AccessAction;
 use crate::backup::BackupQuestion;
+use crate::members::MembersChange;
 use crate::{ClientRequest, TableChange};
 
 /// The newest client protocol that this program speaks. Both sides name a range of versions, and use the greatest
@@ -21,7 +22,8 @@ impl ClientRequest {
     /// The oldest client protocol that has the request. An older node would close the connection, or not keep its rules.
     pub fn version_min(&self) -> u16 {
         let is_new = match self {
-            Self::AskKeptTables(_) | Self::AskTable(_) => true,
+            Self::AskKeptTables(_) | Self::AskLosses(_) | Self::AskTable(_) => true,
+            Self::ChangeMembers(it) => matches!(it.change, MembersChange::AcceptLoss(_)),
             Self::ChangeKey(it) => it.id.blind_ms().is_some(),
             Self::AskAccess(it) => {
                 matches!(&it.action, AccessAction::Change(it) if it.has_quotas())

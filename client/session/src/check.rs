@@ -265,6 +265,7 @@ pub(crate) fn time_of(response: &ClientResponse) -> HybridTime {
         | ClientResponse::KeptTables(_)
         | ClientResponse::PastPage(_)
         | ClientResponse::Origins(_)
+        | ClientResponse::Losses(_)
         | ClientResponse::Access(_)
         | ClientResponse::Backups(_)
         | ClientResponse::Disks(_)

@@ -13,8 +13,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use quoit_protocol::feed::lane_partition;
 use quoit_protocol::past::{PastPage, PastPart, PastValue, RESTORING_CONTEXT, ReadPast};
 use quoit_protocol::{ClientResponse, Expiry};
-use quoit_ring::VnodeIndex;
-use quoit_ring::tracking::{Lane, Restore, TrackingChange};
+use quoit_ring::tracking::{History, Lane, Restore, TrackingChange};
+use quoit_ring::{VnodeIndex, WallTime};
 use quoit_session::{Answer, Request};
 
 use crate::runtime::Backoff;
@@ -57,6 +57,8 @@ pub struct RestorePass {
     vnodes: BTreeMap<u32, Option<Key>>,
     /// The lanes that are left, each with the number of the next batch. They are read backwards, from the latest batch on.
     lanes: Option<BTreeMap<Lane, Option<u64>>>,
+    /// The virtual nodes that are still to be searched for the batches from before a loss, each with the last key that was found.
+    searched: BTreeMap<u32, Option<Key>>,
 }
 
 #[derive(Debug)]
@@ -71,10 +73,13 @@ impl RestorePass {
     /// The pass that a table needs, if any.
     pub fn of(target: &Table) -> Option<Self> {
         let restore = target.definition.running_restore()?.clone();
-        let vnodes = (0..target.driver.record().vnodes.get()).map(|vnode| (vnode, None)).collect();
+        let vnodes = BTreeMap::from_iter(
+            (0..target.driver.record().vnodes.get()).map(|vnode| (vnode, None)),
+        );
         let target = target.with_profile(&Profile::new().throttling(Throttling::Pace));
         Some(Self {
             copier: Copier { restore, target, copied: AtomicU64::new(0) },
+            searched: vnodes.clone(),
             vnodes,
             lanes: None,
         })
@@ -131,8 +136,22 @@ impl RestorePass {
 
         let lanes = definition.tracking.iter().flat_map(|tracking| tracking.lanes.all());
         let lanes = self.lanes.get_or_insert_with(|| lanes.map(|lane| (lane, None)).collect());
-        let copy_lane = |lane, next| copier.copy_batches(source, lane, next);
-        copy_parts(lanes, copy_lane, |Lane(lane)| tell(format!("history of lane {lane}"))).await
+        let (history, at) = (definition.history().expect("the source has it"), copier.restore.at);
+        let base = history.breaks.base();
+        let copy_lane = |lane, next| copier.copy_batches(source, lane, next, base);
+        copy_parts(lanes, copy_lane, |Lane(lane)| tell(format!("history of lane {lane}"))).await?;
+        if !history.breaks.concern(at) {
+            return Ok(());
+        }
+        let search = |vnode, after| copier.copy_found_batches(source, (vnode, after), base);
+        copy_parts(&mut self.searched, search, |vnode| tell(format!("history in vnode {vnode}")))
+            .await?;
+        // No number shows that one of these batches is missing.
+        let kept_at = WallTime(source.driver.runtime.wall().0.saturating_sub(History::SPARE_MS));
+        match history.window(kept_at).is_some_and(|window| window.earliest <= at) {
+            true => Ok(()),
+            false => Err(expired()),
+        }
     }
 }
 
@@ -182,22 +201,24 @@ impl Copier {
         request.head.vnode = VnodeIndex(vnode);
         let PastPage { values, open, after, .. } = read(source, request).await?;
         self.write_all(values).await?;
-        let singles = stream::iter(open).map(|key| self.copy_key(source, key));
+        let singles = stream::iter(open).map(|key| self.copy_part(source, PastPart::Key(key)));
         singles.buffer_unordered(REQUESTS_IN_FLIGHT).try_collect::<()>().await?;
         Ok(after)
     }
 
-    async fn copy_key(&self, source: &Table, key: Key) -> Result<(), RestorePassError> {
-        let page = read(source, ReadPast::new(&self.restore, PastPart::Key(key))).await?;
+    async fn copy_part(&self, source: &Table, part: PastPart) -> Result<(), RestorePassError> {
+        let page = read(source, ReadPast::new(&self.restore, part)).await?;
         self.write_all(page.values).await
     }
 
-    /// Copies the values of some batches, from the number `next` backwards. Returns the number at which to go on, if any.
+    /// Copies the values of some batches, from the number `next` backwards. Returns the number at which to go on, if any. Those
+    /// up to `base` are from before a loss.
     async fn copy_batches(
         &self,
         source: &Table,
         lane: Lane,
         next: Option<u64>,
+        base: u64,
     ) -> Result<Option<u64>, RestorePassError> {
         let numbers: Vec<Option<u64>> = match next {
             Some(next) => (1..=next).rev().take(REQUESTS_IN_FLIGHT).map(Some).collect(),
@@ -212,11 +233,10 @@ impl Copier {
             (stream::FuturesOrdered::from_iter(reads), Vec::new(), None);
         while let Some(page) = pages.try_next().await? {
             if page.is_expired {
-                let reason = "a part of the history has expired before the restore could read it: choose a later time";
-                return Err(RestorePassError::Impossible(reason.to_owned()));
+                return Err(expired());
             }
             values.extend(page.values);
-            earlier = page.earlier;
+            earlier = page.earlier.filter(|number| *number > base);
             if earlier.is_none() {
                 break;
             }
@@ -224,6 +244,26 @@ impl Copier {
         drop(pages);
         self.write_all(values).await?;
         Ok(earlier)
+    }
+
+    /// Copies the values of the batches up to the number `base` that a page of a virtual node has. Returns its last key, unless it is the
+    /// last page.
+    async fn copy_found_batches(
+        &self,
+        source: &Table,
+        (vnode, after): (u32, Option<Key>),
+        base: u64,
+    ) -> Result<Option<Key>, RestorePassError> {
+        let mut request = ReadPast::new(&self.restore, PastPart::Batches(after));
+        request.head.vnode = VnodeIndex(vnode);
+        let PastPage { open, after, .. } = read(source, request).await?;
+        let batches = open.iter().filter_map(|key| PastPart::of_batch(key, base));
+        stream::iter(Vec::from_iter(batches))
+            .map(|part| self.copy_part(source, part))
+            .buffer_unordered(REQUESTS_IN_FLIGHT)
+            .try_collect::<()>()
+            .await?;
+        Ok(after)
     }
 
     async fn write_all(&self, values: Vec<PastValue>) -> Result<(), RestorePassError> {
@@ -264,6 +304,12 @@ impl Copier {
         self.copied.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
+}
+
+fn expired() -> RestorePassError {
+    let reason =
+        "a part of the history has expired before the restore could read it: choose a later time";
+    RestorePassError::Impossible(reason.to_owned())
 }
 
 async fn read(source: &Table, request: Box<ReadPast>) -> Result<PastPage, ReadError> {

@@ -552,6 +552,7 @@ impl State {
             MembersChange::Apply(plan) | MembersChange::ApplyInstead(plan) => Change::Apply(plan),
             MembersChange::Claim(_) => unreachable!("only nodes claim names"),
             MembersChange::Shards(_) => unreachable!("this node cannot split"),
+            MembersChange::AcceptLoss(losses) => Change::AcceptLoss(losses),
             MembersChange::Rebuilt(_) => unreachable!("this node has no buckets"),
             MembersChange::StageReplicas(table, replicas) => Change::StageReplicas(table, replicas),
             MembersChange::Rescale(staged) => Change::Rescale(staged),

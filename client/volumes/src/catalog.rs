@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use quoit_objects::format::Stored;
+use quoit_ring::Epoch;
 use serde::{Deserialize, Serialize};
 
+use crate::losses::Loss;
 use crate::piece::Piece;
 use crate::{Error, SECTOR_BYTES};
 
@@ -52,6 +54,11 @@ pub(crate) struct Catalog {
     pub(crate) last_generation: u32,
     /// The generations that a restore is writing.
     pub(crate) restoring: Range<u32>,
+    /// The epoch of the last gap that is among `losses`. Both are left out until there is one.
+    #[serde(default, skip_serializing_if = "is_none")]
+    pub(crate) noted: Epoch,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) losses: Vec<Loss>,
 }
 
 impl Image {
@@ -93,8 +100,9 @@ impl Catalog {
 
     /// Begins a generation that continues from a point.
     pub(crate) fn branch(&mut self, from: Point) -> Result<u32, Error> {
-        // A server that has written nothing leaves no trace.
-        let parent = if from.number == 0 { self.parent(from) } else { from };
+        // A server that has written nothing leaves no trace, unless its writes may be lost.
+        let is_whole = !self.losses.iter().any(|it| it.generations.contains(&from.generation));
+        let parent = if from.number == 0 && is_whole { self.parent(from) } else { from };
         let generation = self.reserve(1)?.start;
         self.parents.insert(generation, parent);
         Ok(generation)
@@ -130,6 +138,7 @@ impl Catalog {
                 generation = parent.generation;
             }
         }
+        self.losses.retain(|loss| self.parents.keys().any(|it| loss.generations.contains(it)));
         if self.images.len() > IMAGES_MAX {
             return Err(Error::Invalid(
                 "a volume may have 1,024 snapshots and clones together: delete one first"
@@ -145,6 +154,11 @@ impl Stored for Catalog {
 
     fn is_valid(&self) -> bool {
         self.last_generation < u32::MAX
+            && self.losses.iter().all(|it| {
+                it.generations.start > 0
+                    && it.generations.start <= it.generations.end
+                    && it.generations.end <= self.last_generation + 1
+            })
             && self
                 .parents
                 .iter()
@@ -157,6 +171,10 @@ impl Stored for Catalog {
                 .keys()
                 .all(|name| name.splitn(2, '@').all(|part| check_name(part).is_ok()))
     }
+}
+
+fn is_none(epoch: &Epoch) -> bool {
+    *epoch == Epoch::default()
 }
 
 fn too_many_generations() -> Error {

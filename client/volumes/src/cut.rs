@@ -103,6 +103,6 @@ impl Volumes {
     }
 }
 
-fn cut_key(generation: u32) -> Key {
+pub(crate) fn cut_key(generation: u32) -> Key {
     key_of(format!("cut/{generation}"))
 }

@@ -22,7 +22,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
-use futures_util::future::try_join4;
+use futures_util::future::{try_join, try_join5};
+
+use quoit_ring::Gap;
 
 use self::log::Log;
 use self::occupancy::Occupancy;
@@ -31,10 +33,13 @@ use self::regions::Regions;
 use self::upkeep::Backlog;
 pub use self::writing::Content;
 use crate::catalog::Catalog;
+use crate::losses::Loss;
 use crate::{Error, Image, SECTOR_BYTES, Tuning, Volumes};
 
 /// Pause before a failed request is made again, in milliseconds. The session has made its quick attempts by then.
 const RETRY_MS: u64 = 200;
+/// Seconds between two looks of a writer for accepted losses.
+const WATCH_S: u64 = 2;
 
 /// An open volume or snapshot. Its methods may be called concurrently, and make progress only while [`Device::run`] is polled.
 ///
@@ -53,6 +58,8 @@ struct Source {
     image: Image,
     /// The catalog at that time. The parents of a generation never change.
     catalog: Catalog,
+    /// The losses of the catalog that concern the image.
+    losses: Vec<Loss>,
 }
 
 #[derive(Default)]
@@ -75,8 +82,9 @@ impl Device {
     pub(crate) fn new(volumes: Volumes, name: &str, catalog: Catalog, tuning: Tuning) -> Self {
         let image = catalog.images[name];
         let state = Mutex::new(State { size_bytes: image.size_bytes, ..State::default() });
+        let losses = if tuning.salvages { Vec::new() } else { catalog.losses_of(image.generation) };
         Self {
-            source: Arc::new(Source { volumes, name: name.to_owned(), image, catalog }),
+            source: Arc::new(Source { volumes, name: name.to_owned(), image, catalog, losses }),
             tuning,
             state,
         }
@@ -103,8 +111,9 @@ impl Device {
     pub async fn run(&self) -> Infallible {
         let Err(error) = match self.source.image.is_snapshot() {
             true => self.count_seconds().await,
-            false => try_join4(
+            false => try_join5(
                 self.count_seconds(),
+                self.watch_losses(),
                 self.send_pieces(),
                 self.advance_cut(),
                 self.keep_up(),
@@ -137,6 +146,17 @@ impl Device {
         loop {
             self.sleep(1_000).await;
             self.change(|state| state.seconds += 1);
+        }
+    }
+
+    /// Ends the writer after an accepted loss. What its generation writes would count as lost.
+    async fn watch_losses(&self) -> Result<Infallible, Error> {
+        loop {
+            let due = self.state().seconds + WATCH_S;
+            self.wait(|state| (state.seconds >= due).then_some(())).await?;
+            if self.source.check_whole().await == Err(Error::Interrupted) {
+                return Err(Error::Interrupted);
+            }
         }
     }
 
@@ -190,12 +210,24 @@ impl Source {
         self.volumes.images().await?.remove(&self.name).filter(is_same).ok_or(Error::Fenced)
     }
 
-    /// Fails if a collection may have deleted pieces that the device shows.
+    /// Fails if a collection, or a loss that the device does not know, may have deleted pieces that it shows.
     async fn check_protected(&self) -> Result<(), Error> {
-        match self.image.is_snapshot() {
-            true => self.present_image().await.map(drop),
-            false if self.volumes.cut(self.image).await?.is_sealed => Err(Error::Fenced),
-            false => Ok(()),
+        let is_kept = async {
+            match self.image.is_snapshot() {
+                true => self.present_image().await.map(drop),
+                false if self.volumes.cut(self.image).await?.is_sealed => Err(Error::Fenced),
+                false => Ok(()),
+            }
+        };
+        try_join(is_kept, self.check_whole()).await.map(drop)
+    }
+
+    async fn check_whole(&self) -> Result<(), Error> {
+        let is_new = |gap: &Gap| gap.epoch > self.catalog.noted;
+        if self.volumes.present_gaps().await?.iter().any(is_new) {
+            Err(Error::Interrupted)
+        } else {
+            Ok(())
         }
     }
 }

@@ -39,6 +39,16 @@ pub enum Error {
     /// A piece was listed, but cannot be found.
     #[error("a piece of the volume is missing: the cluster has lost data")]
     Missing,
+    /// An accepted loss may have taken these sectors. They can be written again.
+    #[error(
+        "the cluster has given up data of this part of the volume: write it again, restore the volume, or read what is left with --salvage"
+    )]
+    Lost,
+    /// The device is useless for good. Writes since its last flush may be lost.
+    #[error(
+        "the cluster has given up data of the volume since this server has started: start it again"
+    )]
+    Interrupted,
     /// A request has failed. The error says whether its outcome is unknown.
     #[error(transparent)]
     Request(#[from] quoit_objects::Error),
@@ -55,7 +65,7 @@ impl Error {
             Self::Closed | Self::Fenced => Cause::Closed.not_done(),
             Self::Full => Cause::Full.not_done(),
             Self::Stalled => Cause::Unavailable.not_done(),
-            Self::Missing => Cause::Damaged.not_done(),
+            Self::Missing | Self::Lost | Self::Interrupted => Cause::Damaged.not_done(),
             Self::Request(error) => error.class(),
         }
     }

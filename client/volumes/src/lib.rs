@@ -10,6 +10,7 @@
 //! | `cut` | advancing and sealing cuts, which fences writers |
 //! | `volumes` | [`Volumes`]: creates, snapshots, clones, resizes and deletes |
 //! | `device` | [`Device`]: reads, writes and flushes |
+//! | `losses` | which sectors an accepted loss may have taken |
 //! | `collection` | deletes the pieces that nothing shows |
 //! | `restoration` | [`Restoration`]: copies volumes out of a backup |
 //! | `reservation` | protects the pieces of a restore for as long as it runs |
@@ -25,6 +26,7 @@ mod cut;
 pub mod decoding;
 mod device;
 mod error;
+mod losses;
 mod piece;
 mod reservation;
 mod restoration;

@@ -53,6 +53,14 @@ impl Region {
 }
 
 impl Piece {
+    /// Stands for the pieces that an accepted loss may have taken. It has no key.
+    pub(crate) const LOST: Self = Self {
+        point: Point { generation: 0, number: 0 },
+        start: 0,
+        end: WHOLE.end,
+        is_zeros: false,
+    };
+
     pub(crate) fn key(&self, region: Region) -> Key {
         let mut sort = Vec::with_capacity(SORT_KEY_BYTES);
         sort.put_u32(self.point.generation);

@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use quoit_protocol::Key;
+use quoit_ring::Epoch;
 
 use crate::catalog::{Catalog, Point, check_name};
+use crate::losses::Loss;
 use crate::piece::Piece;
 use crate::reservation::HEARTBEAT_MS;
 use crate::{Error, Image, Volumes};
@@ -44,6 +46,7 @@ impl Restoration {
     ) -> Result<Self, Error> {
         let (mut restored, _) = source.catalog().await?;
         let last_copied = restored.last_generation;
+        restored.note(&source.gaps, source.ring_key)?;
         for (mut name, mut image) in std::mem::take(&mut restored.images) {
             if !image.is_snapshot() {
                 image.generation = restored.branch(source.cut(image).await?.point)?;
@@ -129,6 +132,13 @@ impl Restoration {
             for (generation, parent) in &self.restored.parents {
                 catalog.parents.insert(self.generation(*generation), self.moved(*parent));
             }
+            for Loss { generations, regions } in self.restored.losses.iter().cloned() {
+                let generations =
+                    self.generation(generations.start)..self.generation(generations.end);
+                catalog.losses.push(Loss { generations, regions });
+            }
+            // The two fields are stored together.
+            catalog.noted = catalog.noted.max(Epoch(u64::from(!catalog.losses.is_empty())));
             for (name, image) in &self.restored.images {
                 catalog = catalog.with(
                     name,

@@ -17,6 +17,8 @@ pub struct Tuning {
     pub collect_s: u64,
     /// For how many seconds a request waits for the cluster. A file system survives a long pause, but not an error.
     pub patience_s: u64,
+    /// Whether lost sectors show what is left of them, which may be older data or zeros.
+    pub salvages: bool,
 }
 
 impl Tuning {
@@ -29,6 +31,7 @@ impl Tuning {
             cached_keys_max: 1 << 18,
             collect_s: 60,
             patience_s: 120,
+            salvages: false,
         }
     }
 }

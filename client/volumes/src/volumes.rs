@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::try_join;
 use quoit_objects::Cluster;
 use quoit_objects::format::Stored;
 use quoit_objects::table::{Held, RACES_MAX, Table, key_of};
 use quoit_protocol::change::KeyAction;
-use quoit_ring::{ClusterRecord, Companion, RingKey, TableId, VnodeCount, VnodeIndex};
+use quoit_ring::{ClusterRecord, Companion, Gap, RingKey, TableId, VnodeCount, VnodeIndex};
 
 use crate::catalog::{Catalog, Point};
+use crate::losses::gaps_of;
 use crate::piece::Region;
 use crate::{Device, Error, Image, Tuning, check_name, check_size};
 
@@ -23,7 +25,9 @@ pub struct Volumes {
     pub(crate) keys: Table,
     pub(crate) pieces: Table,
     pub(crate) vnodes: VnodeCount,
-    ring_key: RingKey,
+    pub(crate) ring_key: RingKey,
+    /// The gaps in the record with which this was made. A backup has no later one.
+    pub(crate) gaps: Vec<Gap>,
 }
 
 impl Volumes {
@@ -35,6 +39,7 @@ impl Volumes {
             keys,
             vnodes: record.vnodes,
             ring_key: record.ring_key,
+            gaps: gaps_of(record, table),
         }
     }
 
@@ -121,8 +126,9 @@ impl Volumes {
         takes_over: bool,
         tuning: Tuning,
     ) -> Result<Device, Error> {
-        let (catalog, _) = self.catalog().await?;
+        let (mut catalog, _) = self.catalog().await?;
         if catalog.image(name)?.is_snapshot() {
+            catalog.note(&self.present_gaps().await?, self.ring_key)?;
             return Ok(Device::new(self.clone(), name, catalog, tuning));
         }
         let begin = |mut catalog: Catalog, _| async move {
@@ -162,10 +168,11 @@ impl Volumes {
         edit: impl Fn(Catalog, u64) -> F,
     ) -> Result<Catalog, Error> {
         for race in 0..RACES_MAX {
-            let (catalog, held) = self.catalog().await?;
+            let ((mut catalog, held), gaps) = try_join(self.catalog(), self.present_gaps()).await?;
             if catalog.is_closed() {
                 return Err(Error::Closed);
             }
+            catalog.note(&gaps, self.ring_key)?;
             let mut catalog = edit(catalog, held.now_ms()).await?;
             catalog.finish()?;
             let sent = self.keys.send_change(

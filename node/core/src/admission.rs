@@ -236,6 +236,12 @@ pub(crate) fn admit_rebuild(
     let head = Head { level: Some(Level::One), ..rebuild_head(routing) };
     let get = Get { head, key, at_least: Seen::default() };
     let mut parts = admit_get(id, Origin::Nobody, get, turn)?;
+    let mut spared = vec![node];
+    if turn.cluster.may_salvage(&parts.stored_key) {
+        let replicas = turn.cluster.record()?.primaries(routing.vnode, routing.placement);
+        spared.extend(replicas.filter(|it| *it != node && turn.cluster.is_dead(*it)));
+        parts.rebuild_required -= (spared.len() - 1).min(parts.rebuild_required);
+    }
     if parts.rebuild_required == 0 {
         return Err(invalid("the key has no other replica"));
     }
@@ -247,7 +253,7 @@ pub(crate) fn admit_rebuild(
             "the replica that lacks the key is no owner: it gets the key with all others",
         ));
     }
-    parts.tally.refuse(node);
+    spared.into_iter().for_each(|it| parts.tally.refuse(it));
     parts.to_rebuild.push(node);
     parts.expired_at = None;
     Ok(parts)

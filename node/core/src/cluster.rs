@@ -198,8 +198,16 @@ impl Cluster {
         self.liveness.is_up(node) && !self.is_dead(node)
     }
 
+    /// Whether an operator has accepted that a key is rebuilt from the intact copies that are left.
+    pub(crate) fn may_salvage(&self, key: &StoredKey) -> bool {
+        let record = self.consensus.current().filter(|it| !it.layout().losses.is_empty());
+        record.is_some_and(|it| {
+            it.table_by_id(key.table()).is_some_and(|table| it.may_salvage(table, key.token()))
+        })
+    }
+
     /// Whether the record in force declares a member dead.
-    fn is_dead(&self, node: NodeId) -> bool {
+    pub(crate) fn is_dead(&self, node: NodeId) -> bool {
         self.consensus.current().is_some_and(|record| record.is_dead(node))
     }
 

@@ -13,42 +13,46 @@
 //! [`RecordConsensus`](crate::cluster::record::RecordConsensus) proposes them. When a new record is in force, all parts compute
 //! their changes again. So nothing has to be undone if another node has changed the record first, and a restart loses nothing.
 //!
-//! Learners and former owners copy data with [transfers](crate::repair::anti_entropy::transfer). [`version`] chooses which
+//! Learners and former owners copy data with [transfers](crate::repair::anti_entropy::transfer). [`joint`] chooses which
 //! joint configurations begin and end together. [`waits`] tells operators why a plan cannot go on.
 
 mod closing;
 mod coordination;
+mod joint;
 mod learner;
 mod leftovers;
 mod pings;
 mod relabelling;
 mod upkeep;
-mod version;
 mod waits;
 
 use std::collections::BTreeSet;
 
 use quoit_protocol::members::CopyingStatus;
+use quoit_protocol::status::PLAN_WAITS;
 use quoit_ring::layout::Change;
-use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, NodeId, VnodeIndex};
+use quoit_storage::store::{Cause, Scope};
+use quoit_storage::stored::Era;
 
 use self::closing::Closings;
 pub(crate) use self::closing::rebuild_tally;
 use self::coordination::Coordination;
-use self::learner::{Learner, forget_actor};
+use self::learner::{Learner, forget_actor, scope_of};
 use self::leftovers::Leftovers;
 use self::pings::Pings;
 use self::relabelling::Relabelling;
 use self::upkeep::Upkeep;
-use self::waits::{Setbacks, Wait};
+use self::waits::Setbacks;
 use crate::cluster::Cluster;
 use crate::config::CoreConfig;
 use crate::event::{CoreTask, StorageAnswer, StorageRequest};
 use crate::messages::peer::PeerMessage;
 use crate::repair::anti_entropy::Merged;
 use crate::repair::anti_entropy::transfer::{Purpose, Transfers};
+use crate::repair::completion::{Goal, Reason, Rule, Subject};
 use crate::repair::hints::Hints;
-use crate::repair::recovery::Recovery;
+use crate::repair::refill::Refill;
 use crate::shard::dots::Dots;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
@@ -71,8 +75,8 @@ pub(crate) struct Membership {
     pub(crate) coordination: Coordination,
     transfers: Transfers,
     setbacks: Setbacks,
-    /// The virtual nodes that the store was asked to distrust, until it has answered, and the placement if it is only one.
-    distrusting: Option<(Vec<VnodeIndex>, Option<Placement>)>,
+    /// The entry that the store was asked to add to its list of distrust, until it has answered.
+    distrusting: Option<(Vec<VnodeIndex>, Cause, Scope)>,
     /// The last call of [`Membership::advance`].
     looked_at: Instant,
     /// When [`Membership::advance`] is to be called; `None` before the first record.
@@ -91,11 +95,11 @@ impl Membership {
     }
 
     /// Continues all moves. Returns the changes of the cluster record that this node wants now, which replace the
-    /// earlier ones. `recovery` knows the virtual nodes that the store distrusts. `is_forwarding` tells whether this
+    /// earlier ones. `refill` knows the virtual nodes that the store distrusts. `is_forwarding` tells whether this
     /// node waits for the answer to a forwarded request.
     pub(crate) fn advance(
         &mut self,
-        recovery: &mut Recovery,
+        refill: &mut Refill,
         is_forwarding: impl Fn() -> bool,
         turn: &mut Turn<'_>,
         hints: &Hints,
@@ -106,6 +110,9 @@ impl Membership {
         self.looked_at = now;
         self.transfers.follow_record(turn);
         for ended in self.transfers.take_ended() {
+            if let Some(record) = turn.cluster.consensus.current() {
+                refill.ledger.note_transfer(&ended, record, now);
+            }
             self.setbacks.on_ended(&ended, now);
             match ended.purpose {
                 Purpose::Fill | Purpose::Complete | Purpose::Share => {
@@ -113,27 +120,28 @@ impl Membership {
                 }
                 Purpose::GiveUp => self.leftovers.on_ended(&ended, now),
                 Purpose::Close => self.closings.on_ended(&ended, now),
+                Purpose::Exchange => unreachable!("exchanges have their own transfers"),
             }
         }
-        let mut to_distrust =
-            self.leftovers.advance(recovery, &mut self.transfers, turn, leftover_vnodes);
-        let mut changes = self.learner.advance(recovery, &mut self.transfers, turn, floors);
-        changes.extend(self.closings.advance(recovery, &mut self.transfers, turn));
+        let handed_over =
+            self.leftovers.advance(refill, &mut self.transfers, turn, leftover_vnodes);
+        let mut changes = self.learner.advance(refill, &mut self.transfers, turn, floors);
+        changes.extend(self.closings.advance(refill, &mut self.transfers, turn));
         // If this node owned the virtual node before, the present owners first get what they lack.
         if let Some(record) = turn.cluster.consensus.current() {
-            let learned = self.learner.to_distrust(recovery, None);
-            to_distrust.extend(learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)));
+            let learned = self.learner.to_distrust(refill, None);
+            let learned =
+                learned.filter(|vnode| self.leftovers.may_learn(*vnode, record)).collect();
+            self.distrust(learned, Cause::Learning, Scope::All, turn);
+            if let only @ Some(_) = record.temporary_placement() {
+                let learned = self.learner.to_distrust(refill, only).collect();
+                self.distrust(learned, Cause::Learning, scope_of(only), turn);
+            }
             self.setbacks.follow(record, turn.own(), &leftover_vnodes.unsent);
         }
-        self.distrust(to_distrust, None, turn);
-        if let Some(temporary) =
-            turn.cluster.consensus.current().and_then(|it| it.temporary_placement())
-        {
-            let learned = self.learner.to_distrust(recovery, Some(temporary)).collect();
-            self.distrust(learned, Some(temporary), turn);
-        }
+        self.distrust(handed_over, Cause::HandedOver, Scope::All, turn);
         let has_room = !self.learner.is_disk_full();
-        changes.extend(self.relabelling.advance(recovery, has_room, &mut self.transfers, turn));
+        changes.extend(self.relabelling.advance(refill, has_room, &mut self.transfers, turn));
         // After `leftovers`, because a member must not depart while it has any.
         let upkeep = self.upkeep.advance(is_forwarding, turn, hints, leftover_vnodes).into_iter();
         changes.extend(upkeep.filter_map(|change| self.pings.spare_heard(change, turn)));
@@ -157,10 +165,10 @@ impl Membership {
         &mut self,
         record: &ClusterRecord,
         cluster: &Cluster,
-        recovery: &Recovery,
+        refill: &Refill,
         now: Instant,
     ) -> bool {
-        let has_changed = self.relabelling.follow(record, cluster, recovery, now);
+        let has_changed = self.relabelling.follow(record, cluster, refill, now);
         if has_changed {
             // Leftovers are known by their placements, so they are searched again.
             self.leftovers.on_loss();
@@ -169,8 +177,8 @@ impl Membership {
     }
 
     /// Has the virtual nodes searched for former labels that the store distrusts after a loss.
-    pub(crate) fn check_labels_of_lost(&mut self, recovery: &Recovery) {
-        self.relabelling.on_loss(recovery);
+    pub(crate) fn check_labels_of_lost(&mut self, refill: &Refill) {
+        self.relabelling.on_loss(refill);
     }
 
     /// Whether keys may have former labels.
@@ -178,21 +186,18 @@ impl Membership {
         self.relabelling.is_under_way()
     }
 
-    /// Has the store distrust virtual nodes, one request at a time: for all tables, or for `only` one placement.
+    /// Has the store distrust virtual nodes, which ascend. It gets one request at a time.
     fn distrust(
         &mut self,
-        mut vnodes: Vec<VnodeIndex>,
-        only: Option<Placement>,
+        vnodes: Vec<VnodeIndex>,
+        cause: Cause,
+        scope: Scope,
         turn: &mut Turn<'_>,
     ) {
-        vnodes.sort_unstable();
-        vnodes.dedup();
         if !vnodes.is_empty() && self.distrusting.is_none() {
-            self.distrusting = Some((vnodes.clone(), only));
-            turn.outbox.ask_storage_for_core(
-                CoreTask::Distrust,
-                StorageRequest::Distrust { vnodes, only },
-            );
+            self.distrusting = Some((vnodes.clone(), cause, scope));
+            let request = StorageRequest::Distrust { vnodes, cause, scope };
+            turn.outbox.ask_storage_for_core(CoreTask::Distrust, request);
         }
     }
 
@@ -200,13 +205,13 @@ impl Membership {
     /// the request.
     pub(crate) fn on_distrusted(
         &mut self,
-        is_durable: bool,
-        recovery: &mut Recovery,
+        era: Option<Era>,
+        refill: &mut Refill,
         turn: &Turn<'_>,
         dots: &mut Dots,
     ) {
-        if let Some((vnodes, only)) = self.distrusting.take().filter(|_| is_durable) {
-            recovery.add(&vnodes, only);
+        if let Some(((vnodes, cause, scope), era)) = self.distrusting.take().zip(era) {
+            refill.add(&vnodes, cause, scope, era);
             vnodes.into_iter().for_each(|vnode| forget_actor(vnode, dots));
             self.wake_at(turn.instant());
         }
@@ -319,7 +324,6 @@ impl Membership {
     pub(crate) fn on_loss(&mut self, now: Instant) {
         self.transfers.on_loss();
         self.learner.on_loss(now);
-        self.closings.on_loss();
         self.leftovers.on_loss();
     }
 
@@ -332,7 +336,7 @@ impl Membership {
     pub(crate) fn waits(
         &self,
         record: &ClusterRecord,
-        recovery: &Recovery,
+        refill: &Refill,
         cluster: &Cluster,
         hints: &Hints,
     ) -> Vec<String> {
@@ -342,17 +346,24 @@ impl Membership {
         let is_awaited = |vnode: VnodeIndex| {
             is_leaving || record.is_moving_to(own, vnode) || record.has_seat(own, vnode)
         };
-        let mut waits: BTreeSet<Wait> = self.learner.waits(record, &cluster.liveness);
-        waits.extend(self.closings.waits(record, recovery, cluster));
-        waits.extend(self.leftovers.waits(record, is_awaited, &cluster.liveness));
-        waits.extend(self.relabelling.waits(
-            record,
-            recovery,
-            !self.learner.is_disk_full(),
-            cluster,
-        ));
+        let rule = Rule::new(record, own, self.looked_at);
+        let mut waits: BTreeSet<Reason> = self.learner.waits(record, &rule, cluster);
+        waits.extend(self.closings.waits(record, &rule, refill, cluster));
+        waits.extend(self.leftovers.waits(is_awaited, &rule, &refill.ledger, cluster));
+        waits.extend(self.relabelling.waits(record, refill, !self.learner.is_disk_full(), cluster));
         waits.extend(self.setbacks.waits(is_awaited, cluster));
         waits.extend(waits::of_member(record, cluster, hints));
-        waits.iter().map(|wait| wait.text(own)).collect()
+        waits.iter().map(|wait| format!("{PLAN_WAITS} {}", wait.text(own))).collect()
+    }
+
+    /// Asks the rule about the moves to this node.
+    pub(crate) fn ask_moves(
+        &self,
+        record: &ClusterRecord,
+        rule: &Rule<'_>,
+        cluster: &Cluster,
+        question: impl FnMut(Subject<'_>, Goal<'_>),
+    ) {
+        self.learner.ask(record, rule, cluster, question);
     }
 }

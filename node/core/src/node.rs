@@ -19,6 +19,7 @@ mod holds;
 mod indexes;
 mod jobs;
 mod kept_tables;
+mod losses;
 mod membership;
 mod names;
 mod peers;
@@ -39,12 +40,10 @@ mod vigil;
 mod watches;
 mod writes;
 
-use std::collections::BTreeMap;
-
 use quoit_protocol::status::ExchangeStatus;
 use quoit_protocol::{AskRepair, Limits};
 use quoit_ring::{HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
-use quoit_storage::store::{CallFence, CountedHints, Distrust};
+use quoit_storage::store::{CallFence, CountedHints, DistrustList};
 
 use crate::cluster::Cluster;
 use crate::cluster::continuity::{Continuity, ContinuityState};
@@ -59,6 +58,7 @@ use crate::observer::Observer;
 use crate::observer::refills::RefillMeter;
 use crate::observer::trace::Spent;
 use crate::random::Random;
+use crate::repair::anti_entropy::Pulled;
 use crate::repair::anti_entropy::Wanted;
 use crate::repair::scrub::ScrubState;
 use crate::shard::Shard;
@@ -82,10 +82,8 @@ pub struct Recovered {
     pub continuity: Option<ContinuityState>,
     /// Sequence number of the last record of the commit log.
     pub sequence: u64,
-    /// Virtual nodes that the store distrusts, each with the tables concerned.
-    pub distrusted: Vec<(VnodeIndex, Distrust)>,
-    /// Whether a power failure that took unsynced writes is the only reason for `distrusted`.
-    pub lost_power: bool,
+    /// What the store distrusts.
+    pub distrusted: DistrustList,
     /// Progress of the scrub.
     pub scrub: ScrubState,
     /// The rate of the last large refill.
@@ -256,7 +254,6 @@ impl NodeCore {
         if self.shard.anti_entropy.has_merged() || self.shard.membership.has_merged() {
             self.on_vnodes_merged(now);
         }
-        self.note_given_up(now);
         self.trust_refilled_vnodes(now, effects);
         self.end_relabelling(now);
         self.advance_sweeps(now, effects);
@@ -275,11 +272,13 @@ impl NodeCore {
     fn on_vnodes_merged(&mut self, now: Now) {
         let (exchanged, copied) =
             (self.shard.anti_entropy.take_merged(), self.shard.membership.take_merged());
+        let (record, own) = (self.cluster.consensus.current(), self.cluster.config.node);
+        if let Some(record) = record {
+            exchanged.iter().for_each(|it| self.shard.refill.on_merged(it, record, now.instant));
+        }
         for merged in exchanged.into_iter().chain(copied) {
-            let (record, own) = (self.cluster.consensus.current(), self.cluster.config.node);
-            let distrust = self.shard.recovery.distrust(merged.vnode);
-            self.shard.recovery.on_merged(&merged);
-            if merged.is_trusted && !merged.lacks_damaged {
+            let distrust = self.shard.refill.distrust(merged.vnode);
+            if merged.is_trusted && merged.pulled == Pulled::All {
                 self.shard.settling.on_merged(merged, distrust, record, own, now.instant);
                 self.shard.anti_entropy.note_compared(merged);
             }
@@ -467,11 +466,6 @@ impl NodeCore {
     /// State of the exchanges with each peer, for status requests.
     pub(crate) fn exchange_statuses(&self) -> Vec<ExchangeStatus> {
         self.shard.anti_entropy.statuses()
-    }
-
-    /// Virtual nodes in which this replica does not count, each with the tables concerned.
-    pub(crate) fn distrusted(&self) -> BTreeMap<VnodeIndex, Distrust> {
-        self.shard.recovery.distrusted().collect()
     }
 
     /// Starts exchanges with the other replicas at once, if the request asks for that.

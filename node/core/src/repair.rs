@@ -12,7 +12,8 @@
 //! - [`hints`]: notes which replicas have missed writes;
 //! - [`handoff`]: hinted handoff, the delivery of what these replicas have missed;
 //! - [`anti_entropy`]: replicas compare everything that they hold, and merge the differences;
-//! - [`recovery`]: refills a replica that has lost its data, and decides when the replica counts again;
+//! - [`completion`]: the rule that says when a copy is complete;
+//! - [`refill`]: lets a replica that has lost its data count again;
 //! - [`scrub`]: reads and verifies everything that a replica holds, and has damaged keys rebuilt;
 //! - [`cleanup`]: removes the data of dropped tables, and of virtual nodes that were handed over;
 //! - [`settle`]: finds the time up to which all replicas are equal, and garbage-collects what was deleted before;
@@ -20,10 +21,11 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod cleanup;
+pub(crate) mod completion;
 pub(crate) mod handoff;
 pub(crate) mod hints;
 pub(crate) mod messages;
-pub(crate) mod recovery;
+pub(crate) mod refill;
 pub(crate) mod scrub;
 pub(crate) mod settle;
 mod window;

@@ -20,6 +20,7 @@ pub use answers::answer;
 pub(crate) use answers::{abridge, merged};
 
 use crate::cluster::Cluster;
+use crate::cluster::continuity::Life;
 use crate::event::{Fence, StorageRequest};
 use crate::messages::peer::{
     DeadRunAnswer, Detail, EmptyVnodesAnswer, MergeAnswer, PageAnswer, PeerAccept, PeerDeadRun,
@@ -192,7 +193,7 @@ impl ReplicaAnswer {
     }
 
     /// The message that carries the answer to a peer.
-    pub fn into_message(self, time: HybridTime) -> PeerMessage {
+    pub fn into_message(self, time: HybridTime, life: Option<Life>) -> PeerMessage {
         let sent = |floor: HybridTime| Some(floor).filter(|it| *it > HybridTime::ZERO);
         match self {
             Self::Read(found, floor) => ReadAnswer { time, found, floor: sent(floor) }.into(),
@@ -200,7 +201,7 @@ impl ReplicaAnswer {
                 recalled.time = time;
                 recalled.into()
             }
-            Self::Merge(merged) => MergeAnswer { time, merged }.into(),
+            Self::Merge(merged) => MergeAnswer { time, merged, life }.into(),
             Self::Page(page, floor) => PageAnswer { time, page, floor: sent(floor) }.into(),
             Self::DeadRun(run) => Box::new(DeadRunAnswer { time, run }).into(),
             Self::Rows(rows) => RowsAnswer { time, rows }.into(),

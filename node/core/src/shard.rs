@@ -37,7 +37,7 @@ pub(crate) mod two_step_keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::{ClusterRecord, HybridClock, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, HybridClock, HybridTime, NodeId, VnodeIndex};
 
 use self::back_pressure::BackPressure;
 use self::dots::Dots;
@@ -65,7 +65,7 @@ use crate::repair::anti_entropy::AntiEntropy;
 use crate::repair::cleanup::Cleanup;
 use crate::repair::handoff::Handoff;
 use crate::repair::hints::Hints;
-use crate::repair::recovery::Recovery;
+use crate::repair::refill::Refill;
 use crate::repair::scrub::Scrub;
 use crate::repair::settle::Settling;
 use crate::time::Instant;
@@ -120,16 +120,12 @@ pub(crate) struct Shard {
     pub(crate) synced_tables: synced_tables::SyncedTables,
     pub(crate) sweeps: Sweeps,
     pub(crate) sweep_questions: SweepQuestions,
-    /// The accepted losses that wait until the record has interrupted their tracked tables. `None` stands for all virtual nodes.
-    pub(crate) waiting_losses: BTreeSet<Option<VnodeIndex>>,
     pub(crate) state_tasks: StateTasks,
-    /// The placements in which moves have given up damaged keys, until the record has interrupted their tracked tables.
-    pub(crate) given_up: BTreeSet<Placement>,
 
     // Repair and moves.
     pub(crate) anti_entropy: AntiEntropy,
     pub(crate) settling: Settling,
-    pub(crate) recovery: Recovery,
+    pub(crate) refill: Refill,
     /// The source of the ids of marks.
     pub(crate) mark_ids: Random,
     pub(crate) handoff: Handoff,
@@ -150,19 +146,18 @@ impl Shard {
     ) -> Self {
         let vnodes = record.map_or(config.genesis.vnodes, |record| record.vnodes);
         let mut repair = Random::new(config.seed ^ REPAIR_SEED);
-        let mut recovery = Recovery::default();
+        let mut refill = Refill::default();
         let shard = config.shard;
-        recovery.begin(recovered.distrusted.into_iter().filter(|it| shard.has(it.0, vnodes)));
+        let mut list = recovered.distrusted;
+        list.retain(|vnode| shard.has(vnode, vnodes));
+        refill.begin(list);
         // After a split, the store has a copy of the data of other shards.
         let to_delete: BTreeSet<VnodeIndex> = shard.foreign_vnodes(vnodes).collect();
-        if recovered.lost_power {
-            recovery.on_power_failure(now);
-        }
         Self {
             // The order of these draws decides what each seed of the simulator does.
             operations: Operations::new(random.draw()),
             dots: Dots::new(random),
-            anti_entropy: AntiEntropy::new(config, Random::new(repair.draw()), now),
+            anti_entropy: AntiEntropy::new(Random::new(repair.draw()), now),
             settling: Settling::new(Random::new(repair.draw()), now),
             handoff: Handoff::new(config, repair.draw(), now),
             hints: Hints::new(recovered.hints, repair.draw()),
@@ -195,13 +190,11 @@ impl Shard {
             avoided: BTreeMap::new(),
             lease: LeaseRenewal { is_asked: false, wanted: HybridTime::ZERO, not_before: now },
             storage_problem: None,
-            recovery,
+            refill,
             scrub: Scrub::new(recovered.scrub, now),
             membership: Membership::default(),
             sweeps: Sweeps::default(),
             sweep_questions: SweepQuestions::default(),
-            waiting_losses: BTreeSet::new(),
-            given_up: BTreeSet::new(),
             refill_at: now.plus_ms(FIRST_REFILL_MS),
         }
     }

@@ -14,12 +14,13 @@ use quoit_storage::engine::Direction;
 use quoit_storage::journal::LeafChanges;
 use quoit_storage::layout::{HintKind, StoredKey};
 use quoit_storage::store::{
-    CallFence, ChangeSearch, Cleaned, CleanupPosition, Collectible, DeadRun, DeadRunSearch,
-    Distrust, DueKeys, DueSearch, FallbackWrite, FlagChange, FlagState, Hint, Hints, LabelSearch,
-    Mislabelled, Mutation, MutationOutcome, PageRow, PlacementSet, Portion, Promised, Range,
-    ReadResult, Reconciliation, Root, RootsCompared, Row, Saving, ScrubStep, Scrubbed,
-    StoreFigures, Survey, Unwanted,
+    CallFence, Cause, ChangeSearch, Cleaned, CleanupPosition, Collectible, DeadRun, DeadRunSearch,
+    DistrustList, DueKeys, DueSearch, FallbackWrite, FlagChange, FlagState, Hint, Hints,
+    LabelSearch, Mislabelled, Mutation, MutationOutcome, PageRow, PlacementSet, Portion, Promised,
+    Range, ReadResult, Reconciliation, Root, RootsCompared, Row, Saving, Scope, ScrubStep,
+    Scrubbed, StoreFigures, Survey, Unwanted,
 };
+use quoit_storage::stored::Era;
 use quoit_storage::stored::Flag;
 use quoit_storage::version::Dot;
 
@@ -166,15 +167,16 @@ pub enum StorageRequest {
     /// Report how far the commit log is durable. Answered by [`StorageAnswer::Durable`].
     Durable,
     /// Distrust every virtual node, because this replica has lost an unknown set of writes. Answered by
-    /// [`StorageAnswer::Saved`].
+    /// [`StorageAnswer::Distrusted`].
     BeginEra,
-    /// Distrust these virtual nodes, for all tables. The others stay as they are. Answered by
-    /// [`StorageAnswer::Saved`].
+    /// Add an entry to the list of distrust. Answered by [`StorageAnswer::Distrusted`].
     Distrust {
         /// The virtual nodes.
         vnodes: Vec<VnodeIndex>,
-        /// The placement that is distrusted; `None` for all tables.
-        only: Option<Placement>,
+        /// Why they are distrusted.
+        cause: Cause,
+        /// Their tables that are distrusted.
+        scope: Scope,
     },
     /// Forget the promises for keys of `register` tables in virtual nodes that this node is to learn. Answered by
     /// [`StorageAnswer::Saved`].
@@ -491,14 +493,16 @@ pub enum StorageAnswer {
     FlagRead(Option<Box<FlagState>>),
     /// The flag that the key has now, or the reason why the change may not be durable.
     FlagChanged(Result<Option<Flag>, String>),
+    /// The era of a new entry in the list of distrust, or the reason why it may not be durable.
+    Distrusted(Result<Era, String>),
     /// The hints.
     Hints(Hints),
     /// How far the commit log is durable, and whether data was lost.
     Durable {
         /// Sequence number of the last durable log record.
         sequence: u64,
-        /// `Some` if the store has lost data since this was last asked: all virtual nodes that it distrusts, and its lease then.
-        lost: Option<(Vec<(VnodeIndex, Distrust)>, HybridTime)>,
+        /// `Some` if the store has lost data since this was last asked: its list of distrust, and its lease then.
+        lost: Option<(DistrustList, HybridTime)>,
     },
     /// The request was not carried out, because its `until` had passed.
     TooLate,

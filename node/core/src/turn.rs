@@ -183,6 +183,7 @@ impl Turn<'_> {
             | ClientResponse::KeptTables(_)
             | ClientResponse::PastPage(_)
             | ClientResponse::Origins(_)
+            | ClientResponse::Losses(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)
             | ClientResponse::Disks(_)
@@ -304,7 +305,9 @@ impl Turn<'_> {
         if let Some(report) = self.observer.traces.end_serving(to, request, now) {
             self.outbox.push(Effect::ToPeer { to, request, message: report.into() });
         }
-        let message = answer.into_message(self.time());
+        let life =
+            self.cluster.continuity.life().filter(|_| !self.cluster.liveness.is_previous(to));
+        let message = answer.into_message(self.time(), life);
         self.outbox.push(Effect::ToPeer { to, request, message });
     }
 

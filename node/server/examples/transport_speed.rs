@@ -120,7 +120,8 @@ fn node(node: NodeId, tls: TlsMaterial) -> (Transport, InboundQueue) {
 
 /// Answers all requests in batches, until the main thread ends the program.
 async fn answer(transport: Transport, mut queue: InboundQueue) {
-    let message = PeerMessage::from(MergeAnswer { time: HybridTime::default(), merged: Ok(()) });
+    let message =
+        PeerMessage::from(MergeAnswer { time: HybridTime::default(), merged: Ok(()), life: None });
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, BATCH).await > 0 {
         for Arrived { inbound, .. } in batch.drain(..) {

@@ -275,6 +275,7 @@ impl EventLoop {
 
     /// Passes the events of a batch to the core, which adds its effects to `effects`.
     fn handle(&mut self, now: Now, batch: &mut EventBatch, effects: &mut Effects) {
+        self.core.note_durable(self.storage.reader().durable_sequence());
         // Storage answers come first, since they complete operations that have already begun.
         for Answered { tag, answer, spent } in batch.answers.drain(..).flatten() {
             if let Some(spent) = spent {

@@ -281,10 +281,8 @@ fn open_shard(
     {
         tracing::warn!(%error, "cannot free the space of long segments of the log");
     }
-    let lost_power = record
-        .begin_run((config.node.id, shard), &mut opened.writer, boot_id())
-        .map_err(OpenError::from)?;
-    if lost_power {
+    opened.writer.keep_only(shard).map_err(OpenError::from)?;
+    if opened.writer.begin_run(boot_id()).map_err(OpenError::from)? {
         tracing::warn!(
             "the power failed while writes were not synced (storage.durability = \"periodic\"): this \
              node answers as a replica again when it has been compared with the others"
@@ -317,8 +315,7 @@ fn open_shard(
         lease: opened.writer.lease(),
         continuity,
         sequence: opened.report.sequence,
-        distrusted: opened.reader.distrusted(),
-        lost_power,
+        distrusted: opened.reader.distrust_list(),
         hints: opened.reader.count_hints(),
         fences: opened.writer.fences(),
         refills,

@@ -96,6 +96,9 @@ pub enum Rejected {
     /// The plan was computed for other staged changes or other owners.
     #[error("the plan does not fit the present cluster, because {0}: compute a new plan")]
     OutdatedPlan(&'static str),
+    /// The loss was reported under other members.
+    #[error("the members have changed since the loss was reported: run the command again")]
+    OutdatedLoss,
     /// A wider row could contain a learner already.
     #[error(
         "the table needs more replicas than others, and members are changing: wait until the plan has ended, or \
@@ -213,6 +216,8 @@ pub fn apply(record: &ClusterRecord, change: &Change) -> Result<ClusterRecord, R
         Change::Rescale(staged) => draft.start_rescalings(staged)?,
         Change::Ready(node, since) => draft.note_ready(*node, *since)?,
         Change::Rebuilt(marks) => draft.clear_marks(marks)?,
+        Change::AcceptLoss(losses) => draft.accept_losses(record, losses)?,
+        Change::EndLoss(losses) => draft.end_losses(losses)?,
     }
     if let Change::Finish(finished) = change {
         let vnodes: Vec<VnodeIndex> = finished.iter().map(|(vnode, _)| *vnode).collect();

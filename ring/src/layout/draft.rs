@@ -26,6 +26,7 @@ impl Draft {
     /// The finished record.
     pub(super) fn into_record(mut self) -> Result<ClusterRecord, Rejected> {
         self.advance_rescalings()?;
+        self.end_outdated_losses();
         let record = ClusterRecord { layout: Some(self.layout), ..self.record };
         record.check()?;
         Ok(record)

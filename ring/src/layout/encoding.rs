@@ -22,14 +22,17 @@ impl Serialize for Layout {
             is_separate,
             rescalings,
             marks,
+            losses,
         } = self;
-        let has_marks = !marks.is_empty();
+        let has_losses = !losses.is_empty();
+        let has_marks = !marks.is_empty() || has_losses;
         let has_rescalings = !rescalings.is_empty() || has_marks;
         let has_separate = *is_separate || has_rescalings;
         let count = FIELDS_MIN
             + usize::from(has_separate)
             + usize::from(has_rescalings)
-            + usize::from(has_marks);
+            + usize::from(has_marks)
+            + usize::from(has_losses);
         let mut fields = serializer.serialize_struct("Layout", count)?;
         fields.serialize_field("recovered", recovered)?;
         fields.serialize_field("roster", roster)?;
@@ -47,6 +50,9 @@ impl Serialize for Layout {
         }
         if has_marks {
             fields.serialize_field("marks", marks)?;
+        }
+        if has_losses {
+            fields.serialize_field("losses", losses)?;
         }
         fields.end()
     }

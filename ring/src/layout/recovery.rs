@@ -21,7 +21,9 @@ const NUMBER_STEP: u32 = 1 << 20;
 ///   comes back and is needed, [`Change::Cancel`](super::Change::Cancel) lets all of them stay.
 /// - Moves to lost members end, and so do joint configurations. The other moves begin again.
 /// - The voters are surviving members.
-/// - Feeds end, indexes are built anew, and all fragments are compared.
+/// - All fragments are compared.
+/// - Feeds and indexes go on. A round needs its epoch at a majority of the replicas, so none has succeeded under a lost version
+///   unless the lost members are such a majority. That table is interrupted when they lose their seats.
 ///
 /// `incarnations` has the incarnation under which each surviving member votes: 0 if it has never lost its data. The
 /// record names them, because a member that has lost its data votes only then.
@@ -41,7 +43,6 @@ pub fn recover(
     }
     let mut draft = Draft::new(record)?;
     draft.renumber()?;
-    draft.record.interrupt_after_recovery();
     draft.record.end_hold_after_recovery();
     draft.mark_all();
     draft.layout.recovered.push(record.epoch);

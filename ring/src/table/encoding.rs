@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{ConflictPolicy, Table, TableId, TableOptions, TableSchema};
 use crate::growth::ReplicaChoice;
-use crate::tracking::{History, Restore, Tracking};
-use crate::{Bucket, Placement, Quota, SharedQuotas, WallTime};
+use crate::tracking::{Breaks, History, Restore, Tracking};
+use crate::{Bucket, Gap, Placement, Quota, SharedQuotas, WallTime};
 
 /// A table as it is decoded.
 #[derive(Deserialize)]
@@ -59,6 +59,8 @@ pub(super) struct EncodedTable {
     #[serde(default)]
     has_volumes: bool,
     #[serde(default)]
+    gaps: Vec<Gap>,
+    #[serde(default)]
     quota: Quota,
     #[serde(default)]
     shared_quotas: Option<SharedQuotas>,
@@ -66,6 +68,8 @@ pub(super) struct EncodedTable {
     replica_choice: ReplicaChoice,
     #[serde(default)]
     history: Option<History>,
+    #[serde(default)]
+    history_breaks: Breaks,
     #[serde(default)]
     restore: Option<Restore>,
     #[serde(default)]
@@ -96,10 +100,12 @@ impl From<EncodedTable> for Table {
             bucket,
             seat,
             has_volumes,
+            gaps,
             quota,
             shared_quotas,
             replica_choice,
-            history,
+            mut history,
+            history_breaks,
             restore,
             predecessor,
             former_names,
@@ -111,6 +117,7 @@ impl From<EncodedTable> for Table {
         if let Some(placement) = placement {
             options.replication = placement;
         }
+        history.iter_mut().for_each(|it| it.breaks = history_breaks);
         let schema = schema.map(Arc::new);
         Self {
             id,
@@ -128,6 +135,7 @@ impl From<EncodedTable> for Table {
             bucket: bucket.map(Arc::new),
             seat,
             has_volumes,
+            gaps,
             quota,
             shared_quotas: shared_quotas.map(Arc::new),
             replica_choice,
@@ -157,6 +165,7 @@ impl Serialize for Table {
             bucket,
             seat,
             has_volumes,
+            gaps,
             quota,
             shared_quotas,
             replica_choice,
@@ -186,6 +195,7 @@ impl Serialize for Table {
         let policy = if is_register { ConflictPolicy::Latest } else { options.policy };
         let known_to_all = TableOptions { policy, ..self.options_for_all() };
         let placement = Some(options.replication).filter(|name| *name != self.replicas_max());
+        let breaks = self.history().map(|it| it.breaks).filter(|it| *it != Breaks::default());
         let further = [
             is_register,
             has_datacenters,
@@ -200,10 +210,12 @@ impl Serialize for Table {
             bucket.is_some(),
             seat.is_some(),
             *has_volumes,
+            !gaps.is_empty(),
             quota.is_set(),
             shared_quotas.is_some(),
             has_choice,
             self.history().is_some(),
+            breaks.is_some(),
             restore.is_some(),
             predecessor.is_some(),
             !former_names.is_empty(),
@@ -254,6 +266,9 @@ impl Serialize for Table {
         if *has_volumes {
             fields.serialize_entry("has_volumes", &true)?;
         }
+        if !gaps.is_empty() {
+            fields.serialize_entry("gaps", gaps)?;
+        }
         if quota.is_set() {
             fields.serialize_entry("quota", quota)?;
         }
@@ -265,6 +280,9 @@ impl Serialize for Table {
         }
         if let Some(history) = self.history() {
             fields.serialize_entry("history", history)?;
+        }
+        if let Some(breaks) = breaks {
+            fields.serialize_entry("history_breaks", &breaks)?;
         }
         if let Some(restore) = restore {
             fields.serialize_entry("restore", &**restore)?;

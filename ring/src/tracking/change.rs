@@ -18,7 +18,7 @@ const HIDDEN_TABLES_MAX: usize = 8_192;
 /// Maximum size of the definitions of all indexes in a cluster. Each version of the cluster record is sent whole.
 const DEFINITIONS_BYTES_MAX: usize = 2 << 20;
 /// Maximum number of feeds of a table that have ended and can still be read.
-const ENDED_FEEDS_MAX: usize = 8;
+pub(super) const ENDED_FEEDS_MAX: usize = 8;
 /// Maximum length of [`Feed::label`].
 const LABEL_BYTES_MAX: usize = 64;
 
@@ -335,6 +335,8 @@ impl Draft<'_> {
     fn discard_events(&mut self) {
         let tracking = self.record.tables[self.at].tracking.as_mut();
         let Some(tracking) = tracking.map(Arc::make_mut) else { return };
+        // Discarded events have values that an active history lacks, so it begins anew too.
+        tracking.history.iter_mut().for_each(|it| it.phase = it.phase.min(Phase::Filling));
         tracking.interrupt(self.record.epoch, &mut self.record.table_id_next);
         tracking.feeds.clear();
         // The lost key may be the state of a lane.

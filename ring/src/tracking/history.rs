@@ -31,6 +31,47 @@ pub struct History {
     pub closed: WallTime,
     /// If the period has become longer: the earlier one, and the time up to which values were stored for that one.
     shorter: Option<(u64, WallTime)>,
+    /// The table's encoding has it apart, because released clients know only the other fields.
+    #[serde(skip)]
+    pub breaks: Breaks,
+}
+
+/// How accepted losses have broken the chains of batches in a history.
+///
+/// The state of a lane may go back with a loss, and would give the numbers of stored batches again. So all lanes leap to unused numbers.
+/// Nothing leads to the batches before the leap any more: a restore finds them by a scan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Breaks {
+    count: u32,
+    /// No value in the batches before the last leap was replaced later; `None` until the voters have dated that leap.
+    until: Option<WallTime>,
+}
+
+impl Breaks {
+    /// The greatest number that a batch before the last leap can have; 0 without one.
+    pub fn base(self) -> u64 {
+        u64::from(self.count.min(1 << 23)) << 40
+    }
+
+    /// Whether a restore to this time needs batches from before the last leap.
+    pub fn concern(self, at: WallTime) -> bool {
+        self.count > 0 && self.until.is_none_or(|until| at < until)
+    }
+
+    pub(super) fn add(&mut self) {
+        *self = Self { count: self.count.saturating_add(1), until: None };
+    }
+
+    pub(super) fn is_undated(self) -> bool {
+        self.count > 0 && self.until.is_none()
+    }
+
+    /// Cut times may be ahead of the clocks. A generous time costs only scans.
+    pub(super) fn date(&mut self, now: WallTime) {
+        if self.is_undated() {
+            self.until = Some(WallTime(now.0.saturating_add(History::SPARE_MS)));
+        }
+    }
 }
 
 /// The times to which a table can be restored, both included.
@@ -85,7 +126,16 @@ impl History {
 
     pub(super) fn new(id: TableId, phase: Phase, first: Epoch, period_ms: u64) -> Self {
         let (since, closed) = Default::default();
-        Self { id, phase, first, period_ms, since, closed, shorter: None }
+        Self {
+            id,
+            phase,
+            first,
+            period_ms,
+            since,
+            closed,
+            shorter: None,
+            breaks: Breaks::default(),
+        }
     }
 
     /// Whether the writes of this epoch have cut times, and leave their old values to this history.

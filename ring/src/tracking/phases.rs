@@ -55,8 +55,6 @@ pub enum TrackingStep {
     },
     /// The corrected clock has this reading: removes the feeds whose events have all expired, and dates the end of interrupted ones.
     Age(WallTime),
-    /// Data of the table is given up. See [`Feed::is_interrupted`].
-    Interrupt,
 }
 
 impl Tracking {
@@ -84,10 +82,12 @@ impl Tracking {
         needs.into_iter().filter_map(|(kind, since)| Some(Sweep { kind, since: since? }))
     }
 
-    /// From when on [`TrackingStep::Age`] has an effect; `None` if no feed has ended.
+    /// From when on [`TrackingStep::Age`] has an effect; `None` if no feed has ended, and no loss waits for its date.
     pub fn ages_at(&self) -> Option<WallTime> {
         let ended = self.feeds.iter().filter(|feed| feed.phase == Phase::Ended);
-        ended.map(|feed| feed.expires().unwrap_or_default()).min()
+        let undated =
+            self.history.as_ref().filter(|it| it.breaks.is_undated()).map(|_| WallTime(0));
+        ended.map(|feed| feed.expires().unwrap_or_default()).chain(undated).min()
     }
 
     fn on_swept(&mut self, step: &TrackingStep, epoch: Epoch) {
@@ -124,6 +124,7 @@ impl Tracking {
     }
 
     fn age(&mut self, now: WallTime, next_id: &mut TableId) {
+        self.history.iter_mut().for_each(|it| it.breaks.date(now));
         let had_feeds = !self.feeds.is_empty();
         for feed in self.feeds.iter_mut().filter(|feed| feed.phase == Phase::Ended) {
             feed.ended.get_or_insert(now);
@@ -155,12 +156,11 @@ impl ClusterRecord {
         let Some(before) = self.tables[at].tracking.clone() else { return false };
         let mut tracking = Tracking::clone(&before);
         match step {
+            // The node proposes the step again once the loss has had its effect.
+            TrackingStep::Swept { sweep: Sweep { kind: SweepKind::Prepare, .. }, .. }
+                if self.is_losing(&self.tables[at]) => {}
             TrackingStep::Swept { .. } => tracking.on_swept(step, self.epoch),
             TrackingStep::Age(now) => tracking.age(*now, &mut self.table_id_next),
-            TrackingStep::Interrupt if tracking.relies_on_events() => {
-                tracking.interrupt(self.epoch, &mut self.table_id_next);
-            }
-            TrackingStep::Interrupt => {}
         }
         let has_changed = tracking != *before;
         if has_changed {

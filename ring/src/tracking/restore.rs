@@ -62,7 +62,7 @@ impl Restore {
         let source = source.ok_or_else(|| format!("the table {name} was dropped meanwhile"))?;
         if source.history().is_none_or(|history| history.id != self.history) {
             return Err(format!(
-                "point-in-time recovery of the table {name} was turned off meanwhile, or a loss of data has interrupted it"
+                "point-in-time recovery of the table {name} was turned off meanwhile"
             ));
         }
         Ok(source)

@@ -210,21 +210,38 @@ fn each_drop_of_a_local_index_needs_a_later_sweep() {
 }
 
 #[test]
-fn a_loss_ends_the_feed_and_gives_the_indexes_new_ids() {
+fn a_loss_lets_the_feed_and_the_indexes_begin_anew_once_it_has_had_its_effect() {
+    use crate::layout::{Change, Loss, Lost, apply, recover};
     let before = History::active(&[feed(), index("a"), local("b")]);
-    let mut interrupted = History(before.0.clone());
-    assert!(
-        interrupted.take(&TrackingStep::Interrupt) && !interrupted.take(&TrackingStep::Interrupt)
-    );
-    let recovered =
-        History(crate::layout::recover(&before.0, &[NodeId(3)], &[]).expect("two are left"));
+    let recovered = History(recover(&before.0, &[NodeId(3)], &[]).expect("two are left"));
+    assert_eq!(recovered.tracking(), before.tracking(), "a minority has no writes of its own");
+    let loss = |without: &[NodeId]| Loss {
+        node: NodeId(1),
+        lost: Lost::Copy { incarnation: 1, era: 1 },
+        placement: before.0.tables[0].placement(),
+        without: without.to_vec(),
+        vnodes: before.0.vnodes.all().collect(),
+    };
+    let accepted =
+        |loss| History(apply(&before.0, &Change::AcceptLoss(vec![loss])).expect("valid"));
+    assert_eq!(accepted(loss(&[])).tracking(), before.tracking());
+    let mut interrupted = accepted(loss(&[NodeId(2)]));
+    let [ended, new] = &interrupted.tracking().feeds[..] else { panic!("no new feed") };
+    assert!(ended.is_interrupted && ended.began != new.began && ended.label == new.label);
+    assert_eq!(interrupted.phases(), [Preparing; 3]);
+
+    let mut waiting = History(interrupted.0.clone());
+    let step = waiting.begin(SweepKind::Prepare);
+    assert!(!waiting.take(&step));
+    waiting.0 = apply(&waiting.0, &Change::EndLoss(vec![loss(&[NodeId(2)])])).expect("valid");
+    assert!(waiting.take(&step));
+
     let mut discarded = History(before.0.clone());
     discarded.change(DiscardEvents);
     assert!(discarded.tracking().feeds.is_empty() && discarded.0.is_dropped(before.tracking().log));
-    for it in [&interrupted, &recovered, &discarded] {
-        assert_eq!(it.phases(), [Preparing; 2]);
+    for it in [&interrupted, &discarded] {
+        assert!(it.phases().iter().all(|phase| *phase == Preparing));
         assert!(it.tracking().indexes.iter().all(|index| index.id >= before.0.table_id_next));
-        assert!(it.tracking().feeds.iter().all(|feed| feed.is_interrupted));
         assert!(
             it.0.is_dropped(before.tracking().indexes[0].id)
                 && it.tracking().rows_dropped.is_some()

@@ -4,7 +4,7 @@ use std::fmt;
 
 use quoit_core::NodeCore;
 use quoit_ring::{Epoch, NodeId, ShardCount, ShardId, Token, VnodeIndex};
-use quoit_storage::store::{Distrust, Reader};
+use quoit_storage::store::{Reader, Scope};
 
 use crate::Worker;
 
@@ -102,14 +102,14 @@ impl Process {
     }
 
     /// The virtual nodes that the store of their shard distrusts.
-    pub fn distrusted(&self) -> impl Iterator<Item = (VnodeIndex, Distrust)> {
+    pub fn distrusted(&self) -> impl Iterator<Item = (VnodeIndex, Scope)> {
         self.shards.iter().flat_map(Shard::distrusted)
     }
 }
 
 impl Shard {
     /// The shard's own virtual nodes that its store distrusts. It always distrusts those of other shards.
-    pub fn distrusted(&self) -> Vec<(VnodeIndex, Distrust)> {
+    pub fn distrusted(&self) -> Vec<(VnodeIndex, Scope)> {
         let (mut all, count) = (self.worker.reader.distrusted(), self.worker.writer.vnode_count());
         all.retain(|(vnode, _)| self.core.shard().has(*vnode, count));
         all

@@ -37,8 +37,7 @@ impl SimulatedCluster {
             // Each start needs a seed of its own: actors are drawn from it, and none may be used again.
             let seed = stream(self.seed, "process", (node as u64) << 32 | machine.starts).draw();
             let mut config = CoreConfig::new(node_id(node), genesis.clone(), seed).for_shard(shard);
-            let (worker, mut recovered, found) =
-                Worker::open(machine, store, (node_id(node), shard), config.seed)?;
+            let (worker, mut recovered, found) = Worker::open(machine, store, shard, config.seed)?;
             damage.extend(found);
             // The store of a stopped shard is open only for the checkers. Its core knows nothing but a record.
             if failed.contains(&shard) {
@@ -123,6 +122,9 @@ impl SimulatedCluster {
         if let (CoreEvent::Storage { tag, .. }, Some(step_us)) = (&event, step_us) {
             let spent = Spent::Read { waited_us: step_us, took_us: step_us };
             shard.core.note_storage_time(*tag, spent, now);
+        }
+        if matches!(event, CoreEvent::Storage { .. }) {
+            shard.core.note_durable(shard.worker.reader.durable_sequence());
         }
         shard.core.handle(now, event, &mut effects);
         let deadline = shard.core.next_deadline().expect("a core always has a deadline");

@@ -7,7 +7,7 @@ use quoit_core::continuity::{CONTINUITY_FILE, ContinuityState};
 use quoit_core::event::{StorageAnswer, StorageRequest, Tag};
 use quoit_core::record::RecordState;
 use quoit_core::{Instant, REFILL_FILE, Recovered, RefillMeter, SCRUB_FILE, ScrubState};
-use quoit_ring::{NodeId, ShardId};
+use quoit_ring::ShardId;
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
@@ -84,7 +84,7 @@ impl Worker {
     pub(crate) fn open(
         machine: &Machine,
         Store { disk, tables }: &Store,
-        (node, shard): (NodeId, ShardId),
+        shard: ShardId,
         identity: u64,
     ) -> Result<(Self, Recovered, Vec<String>), String> {
         let disk: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -105,18 +105,16 @@ impl Worker {
                 store::OpenError::Log(source) => format!("the log: {source}"),
                 other => other.to_string(),
             })?;
-        let lost_power = match machine.layout.notes_runs {
-            true => record.begin_run((node, shard), &mut opened.writer, machine.boot),
-            false => opened.writer.keep_only(shard).map(|()| false),
-        };
-        let lost_power = lost_power.map_err(|error| error.to_string())?;
+        opened.writer.keep_only(shard).map_err(|error| error.to_string())?;
+        if machine.layout.notes_runs {
+            opened.writer.begin_run(machine.boot).map_err(|error| error.to_string())?;
+        }
         let recovered = Recovered {
             record,
             lease: opened.writer.lease(),
             continuity: continuity.map_err(|error| error.to_string())?,
             sequence: opened.report.sequence,
-            distrusted: opened.reader.distrusted(),
-            lost_power,
+            distrusted: opened.reader.distrust_list(),
             hints: opened.reader.count_hints(),
             fences: opened.writer.fences(),
             refills,
@@ -205,8 +203,8 @@ impl DiskCopy {
     ///
     /// # Errors
     /// The reason why a store cannot be opened.
-    pub fn open(&self, machine: &Machine, node: NodeId) -> Result<Vec<Reader>, String> {
-        let open = |(shard, store)| Ok(Worker::open(machine, store, (node, shard), 0)?.0.reader);
+    pub fn open(&self, machine: &Machine) -> Result<Vec<Reader>, String> {
+        let open = |(shard, store)| Ok(Worker::open(machine, store, shard, 0)?.0.reader);
         self.count().all().zip(&self.stores).map(open).collect()
     }
 }

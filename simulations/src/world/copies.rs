@@ -44,7 +44,7 @@ impl World {
             let at = index_of(node);
             let copy =
                 self.histories[at].copy.as_ref().filter(|copy| copy.made_us > load_ended_us)?;
-            let opened = copy.data.open(&cluster.machines[at], node);
+            let opened = copy.data.open(&cluster.machines[at]);
             Some(opened.expect("the copy of an intact disk can be opened"))
         };
         ids_of(self.record.as_ref()?).into_iter().map(reader).collect()

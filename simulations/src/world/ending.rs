@@ -10,13 +10,12 @@ use quoit_ring::{ConflictPolicy, Level, NodeId, VnodeIndex};
 use quoit_session::{Answer, OperationError, Request};
 use quoit_simulated_cluster::{Machine, Process, SimulatedCluster, index_of, node_id};
 use quoit_storage::codec;
-use quoit_storage::store::{Distrust, Found};
+use quoit_storage::store::{Found, Scope};
 use quoit_storage::version::{Content, Version};
 
 use super::World;
 use super::floors::set_of;
 use super::layout::FORGET_AFTER_MS;
-use super::recovery::accept_losses;
 use super::requests::FINAL_FROM;
 use super::requests::PATIENCE_US;
 use crate::plan::Action;
@@ -109,8 +108,7 @@ impl World {
             // What has no second replica cannot be refilled. That must not have delayed the other tables.
             let left = self.wait_for_trust(cluster);
             self.check_trust(left);
-            accept_losses(cluster);
-            self.run_for(cluster, 1_000_000);
+            self.accept_all_losses(cluster);
         }
         self.wait_for_hints(cluster);
         self.wait_for_exchanges(cluster, &keys);
@@ -283,7 +281,7 @@ impl World {
         let placements = record.placements();
         cluster.running_shards().into_iter().find_map(|at| {
             let (node, shard) = (node_id(at.node), cluster.shard(at));
-            let is_refilling = |(vnode, distrust): (VnodeIndex, Distrust)| {
+            let is_refilling = |(vnode, distrust): (VnodeIndex, Scope)| {
                 placements.iter().any(|it| {
                     distrust.concerns(*it)
                         && at.shard.has(vnode, record.vnodes)

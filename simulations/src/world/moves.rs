@@ -8,7 +8,6 @@ use quoit_simulated_cluster::{SimulatedCluster, node_id};
 
 use super::World;
 use super::history::Standing;
-use super::recovery::accept_losses;
 use super::shards::holds_keys;
 use crate::invariants::moves::JOINT_MS_MAX;
 use crate::plan::Command;
@@ -61,7 +60,7 @@ impl World {
         let mut joint_since = JointSince::new();
         for second in 0..ENDED_S {
             if self.may_wait_for_operator() && second % ACCEPT_LOSS_S == ACCEPT_LOSS_S - 1 {
-                accept_losses(cluster);
+                self.accept_losses(cluster);
             }
             if second >= ACCEPT_LOSS_S {
                 self.remove_damage(cluster);
@@ -142,7 +141,7 @@ impl World {
         let mut left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
         if left.is_some() && self.may_wait_for_operator() {
             // An owner that has lost its data takes nothing from a former one.
-            accept_losses(cluster);
+            self.accept_all_losses(cluster);
             left = self.wait_until_gone(cluster, within_s as u32, Self::leftover);
         }
         self.checks.moves.expect(left.is_none(), || {

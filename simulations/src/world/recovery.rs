@@ -4,6 +4,8 @@
 //! versions of the cluster record that nobody else knows. One of them comes back later, with such a
 //! version on its disk.
 
+use quoit_core::NodeCore;
+use quoit_core::handshake::PEER_VERSION;
 use quoit_protocol::AcceptLoss;
 use quoit_protocol::members::{
     AskMembers, Members, MembersChange, latest_record, recovered_record,
@@ -21,6 +23,9 @@ const AWAY_MS: u64 = 15_000;
 
 /// Time after its start by which a node has found out whether it has lost data, if enough members can answer it.
 const CONFIRMED_US: u64 = 15_000_000;
+
+/// How often the operator accepts losses at the end of a run, with two seconds in between.
+const ACCEPTANCES_MAX: usize = 40;
 
 /// How far `quoit recover` has come, and the nodes that are still to be asked.
 pub(super) enum Recovery {
@@ -180,11 +185,42 @@ impl World {
             });
         }
     }
-}
 
-/// Accepts all losses at all running nodes, as an operator does if no other replica is left.
-pub(super) fn accept_losses(cluster: &mut SimulatedCluster) {
-    ask_all_nodes(cluster, &AcceptLoss { vnode: None }.into());
+    /// Accepts all losses at all running nodes, as an operator does if no other replica is left. That needs this release everywhere.
+    pub(super) fn accept_losses(&mut self, cluster: &mut SimulatedCluster) {
+        if std::mem::replace(&mut cluster.machines[0].layout.peer_version, PEER_VERSION)
+            != PEER_VERSION
+        {
+            for two in 1..cluster.machines.len() {
+                cluster.inject(quoit_simulated_cluster::Fault::Break { one: 0, two }, self);
+            }
+        }
+        ask_all_nodes(cluster, &AcceptLoss { vnode: None }.into());
+    }
+
+    /// Accepts losses until all replicas count again. A node may learn only by and by what the others have lost too.
+    pub(super) fn accept_all_losses(&mut self, cluster: &mut SimulatedCluster) {
+        let find_waiting = |cluster: &SimulatedCluster| {
+            let waits = |core: &NodeCore| {
+                core.recovering().1 > core.marked_vnodes()
+                    || core.record().is_some_and(|it| !it.layout().losses.is_empty())
+            };
+            let mut machines = cluster.machines.iter();
+            machines.position(|it| it.process.as_ref().is_some_and(|it| it.cores().any(waits)))
+        };
+        for _ in 0..ACCEPTANCES_MAX {
+            self.accept_losses(cluster);
+            self.run_for(cluster, 2_000_000);
+            if find_waiting(cluster).is_none() || self.checks.is_violated() {
+                return;
+            }
+        }
+        let waiting = find_waiting(cluster).map(node_id);
+        let losses = self.newest_record().layout().losses.clone();
+        self.checks.losses.verdict.expect(false, || {
+            format!("{waiting:?} still waits, although all losses are accepted: {losses:?}")
+        });
+    }
 }
 
 /// Number of recoveries that a record contains.

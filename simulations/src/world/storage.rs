@@ -54,9 +54,9 @@ impl World {
                     .filter(|it| matches!(it.change, Change::Drop | Change::DropDamaged));
                 dropped.for_each(|it| drop(self.histories[node].durable.remove(it.key.bytes())));
             }
-            StorageRequest::Distrust { vnodes, only } => {
+            StorageRequest::Distrust { vnodes, scope, .. } => {
                 // The learner of a single table goes on to coordinate writes of the others until the store has answered.
-                if only.is_none() {
+                if *scope == quoit_storage::store::Scope::All {
                     self.checks.dots.on_distrusted(life, vnodes);
                 }
                 self.on_distrusted(node, vnodes);

@@ -159,6 +159,7 @@ impl State {
                 }
                 Answer::Got(Got { time, siblings, context, answered: 1, repaired: false })
             }
+            ClientRequest::AskRecord(_) => Answer::Record(Arc::new(self.record.clone())),
             ClientRequest::Write(write) => {
                 self.set(write.head.table, &write.key, write.value.clone());
                 Answered::of_value(None).answer

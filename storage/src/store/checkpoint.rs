@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{HybridTime, VnodeCount};
+use quoit_ring::{HybridTime, VnodeCount, VnodeIndex};
 
-use super::lost_keys::LostKeys;
+use super::lost_keys::KeyRanges;
 use super::vnodes::Vnodes;
 use crate::digest::Digests;
 use crate::disk::Disk;
@@ -30,12 +30,14 @@ pub(super) struct Checkpoint {
 /// The small file that holds the checkpoint.
 pub const CHECKPOINT_FILE: &str = "checkpoint";
 
-/// The latest format: the keys that virtual nodes may have lost, followed by a checkpoint in one of the other formats.
-pub(super) const CHECKPOINT_FORMAT: u8 = 6;
-/// The format for virtual nodes that are distrusted for some of their tables only.
-pub(super) const CHECKPOINT_FORMAT_PARTLY: u8 = 5;
-/// The format without either of these, which earlier programs read as well. Lower formats are refused.
-pub(super) const CHECKPOINT_FORMAT_WHOLE: u8 = 4;
+/// The format that this program writes.
+pub(super) const CHECKPOINT_FORMAT: u8 = 7;
+/// An earlier format: the keys that virtual nodes may have lost, followed by a checkpoint in one of the next two formats.
+const FORMAT_KEYS: u8 = 6;
+/// An earlier format, with a summary in which some virtual nodes are partly distrusted.
+const FORMAT_PARTLY: u8 = 5;
+/// An earlier format, with any other summary. Lower formats are refused.
+const FORMAT_WHOLE: u8 = 4;
 /// Size of the fields before the virtual nodes.
 const CHECKPOINT_FIXED_BYTES: usize = 26;
 
@@ -68,12 +70,7 @@ impl Checkpoint {
     pub(super) fn encode(&self) -> Bytes {
         let digests = self.digests.encode();
         let mut out = BytesMut::with_capacity(CHECKPOINT_FIXED_BYTES + digests.len());
-        if !self.vnodes.lost_keys().is_empty() {
-            out.put_u8(CHECKPOINT_FORMAT);
-            self.vnodes.lost_keys().encode_into(&mut out);
-        }
-        let is_partly = self.vnodes.has_partly_distrusted();
-        out.put_u8(if is_partly { CHECKPOINT_FORMAT_PARTLY } else { CHECKPOINT_FORMAT_WHOLE });
+        out.put_u8(CHECKPOINT_FORMAT);
         out.put_u64_le(self.sequence.0);
         out.put_u64_le(self.tables.0);
         out.put_u64_le(self.lease.0);
@@ -84,22 +81,24 @@ impl Checkpoint {
     }
 
     pub(super) fn decode(input: &[u8]) -> Result<Self, CheckpointError> {
-        let Some((&CHECKPOINT_FORMAT, mut rest)) = input.split_first() else {
+        let Some((&FORMAT_KEYS, mut rest)) = input.split_first() else {
             return Self::decode_rest(input);
         };
-        let lost_keys = LostKeys::decode(&mut rest).ok_or(CheckpointError::Damaged)?;
+        let count = rest.try_get_u32_le().map_err(|_| CheckpointError::Damaged)?;
+        let take =
+            |_| Some((VnodeIndex(rest.try_get_u32_le().ok()?), KeyRanges::decode(&mut rest)?));
+        let lost: Vec<_> =
+            (0..count).map(take).collect::<Option<_>>().ok_or(CheckpointError::Damaged)?;
         let mut checkpoint = Self::decode_rest(rest).map_err(|_| CheckpointError::Damaged)?;
-        for (vnode, keys) in lost_keys {
-            checkpoint.vnodes.limit_loss(vnode, keys);
-        }
+        lost.iter().for_each(|(vnode, keys)| checkpoint.vnodes.list.limit(*vnode, keys));
         Ok(checkpoint)
     }
 
-    /// Reads a checkpoint without lost keys.
     fn decode_rest(mut input: &[u8]) -> Result<Self, CheckpointError> {
-        let is_partly = match input.first() {
-            Some(&CHECKPOINT_FORMAT_PARTLY) => true,
-            Some(&CHECKPOINT_FORMAT_WHOLE) => false,
+        let decode_vnodes: fn(&mut &[u8]) -> Option<Vnodes> = match input.first() {
+            Some(&CHECKPOINT_FORMAT) => Vnodes::decode,
+            Some(&FORMAT_PARTLY) => |input| Vnodes::decode_summary(input, true),
+            Some(&FORMAT_WHOLE) => |input| Vnodes::decode_summary(input, false),
             Some(&format) => return Err(CheckpointError::Format(format)),
             None => return Err(CheckpointError::Damaged),
         };
@@ -112,7 +111,7 @@ impl Checkpoint {
             tables: Sequence(input.get_u64_le()),
             lease: HybridTime(input.get_u64_le()),
             recount_due: input.get_u8() != 0,
-            vnodes: Vnodes::decode(&mut input, is_partly).ok_or(CheckpointError::Damaged)?,
+            vnodes: decode_vnodes(&mut input).ok_or(CheckpointError::Damaged)?,
             digests: Digests::decode(input).ok_or(CheckpointError::Damaged)?,
         })
     }

@@ -177,7 +177,7 @@ impl Writer {
         for at in entries {
             let vnode = at.due_key().map(|(_, key)| self.options.vnodes.vnode_of(key.token()));
             // A virtual node that has come back meanwhile needs some of its entries, so each is compared with its key.
-            if vnode.is_some_and(|vnode| self.pending_vnodes().distrust(vnode).is_some()) {
+            if vnode.is_some_and(|vnode| self.pending_vnodes().is_distrusted(vnode, None)) {
                 self.rederive(&at)?;
             }
         }

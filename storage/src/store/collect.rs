@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
-use super::{Distrust, Writer};
+use super::{Scope, Writer};
 use crate::codec;
 use crate::digest::{leaf_of, leaves_of};
 use crate::engine::EngineError;
@@ -39,7 +39,7 @@ pub struct Collectible {
 struct Step {
     floor: HybridTime,
     /// Keys of these tables are not collected.
-    distrust: Option<Distrust>,
+    distrust: Option<Scope>,
     keys_max: usize,
     entries: usize,
     bytes: usize,
@@ -64,8 +64,8 @@ impl Writer {
         let floor = self.vnodes.floor(vnode);
         let nothing = Collectible::default();
         let vnodes = self.options.vnodes;
-        let distrust = self.vnodes.distrust(vnode);
-        let is_any = floor > HybridTime::ZERO && distrust != Some(Distrust::All);
+        let distrust = self.vnodes.list.scope(vnode);
+        let is_any = floor > HybridTime::ZERO && distrust != Some(Scope::All);
         if vnode.0 >= vnodes.get() || !is_any {
             return Ok(nothing);
         }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quoit_ring::{Placement, VnodeCount, VnodeIndex};
 
-use super::distrust::{Distrust, PlacementSet};
-use super::vnodes::Vnodes;
+use super::distrust::Cause;
+use super::scope::Scope;
+use super::vnodes::{NewEra, Vnodes};
 use crate::engine::Sequence;
 use crate::stored::Era;
 
@@ -47,15 +48,8 @@ pub fn distrusting(
 ) -> Result<Bytes, FlushedError> {
     let Flushed { sequence, mut vnodes } = Flushed::decode(flushed)?;
     for &(vnode, placement) in gaps {
-        let placements = match vnodes.distrust(vnode) {
-            None => Some(PlacementSet::from(placement)),
-            Some(Distrust::Of(others)) => others.with(placement),
-            Some(Distrust::All) => continue,
-        };
-        vnodes.distrust_some(Era(vnodes.era().0 + 1), &[vnode]);
-        if let Some(placements) = placements {
-            vnodes.trust(vnode, placements);
-        }
+        let (era, scope) = (Era(vnodes.era().0 + 1), Scope::Of(placement.into()));
+        vnodes.begin(&NewEra { era, vnodes: vec![vnode], cause: Cause::Lost, scope, keys: None });
     }
     Ok(Flushed { sequence, vnodes }.encode())
 }
@@ -63,7 +57,7 @@ pub fn distrusting(
 /// The encoded state of a snapshot that counts for no key.
 pub fn trusting_nothing(count: VnodeCount) -> Bytes {
     let mut vnodes = Vnodes::new(count);
-    vnodes.begin_era(Era(1));
+    vnodes.lose_all(Era(1));
     Flushed { sequence: Sequence(0), vnodes }.encode()
 }
 
@@ -73,7 +67,7 @@ impl Flushed {
         let is_partly = self.vnodes.has_partly_distrusted();
         out.put_u8(if is_partly { FORMAT_PARTLY } else { FORMAT });
         out.put_u64_le(self.sequence.0);
-        self.vnodes.encode_into(&mut out);
+        self.vnodes.encode_summary(&mut out);
         out.freeze()
     }
 
@@ -84,7 +78,7 @@ impl Flushed {
             format => return Err(FlushedError::Format(format)),
         };
         let sequence = Sequence(input.try_get_u64_le().map_err(|_| FlushedError::Damaged)?);
-        let vnodes = Vnodes::decode(&mut input, is_partly).ok_or(FlushedError::Damaged)?;
+        let vnodes = Vnodes::decode_summary(&mut input, is_partly).ok_or(FlushedError::Damaged)?;
         if input.is_empty() { Ok(Self { sequence, vnodes }) } else { Err(FlushedError::Damaged) }
     }
 }

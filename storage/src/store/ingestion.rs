@@ -44,7 +44,7 @@ impl Writer {
         matches!(change, Change::Merge { rebuild: false, authority: Some(_), .. })
             && vnodes.trusted_from(key, Some(*placement)) > Era(0)
             // After a power failure, the replica still votes for keys of `register` tables.
-            && !vnodes.has_only_lost_power(key)
+            && !vnodes.is_only_unsynced(key, *placement)
             && held.label.is_none()
             && !held.is_damaged
             && !self.batch.overlay.contains_key(key)

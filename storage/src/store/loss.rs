@@ -2,7 +2,7 @@
 //!
 //! A damaged block stops every compaction that reads it, so it must be cut out of the tables. Afterwards its keys look
 //! absent, or show older versions. Therefore the virtual nodes of these keys are distrusted before the cut, in the log
-//! and in the checkpoint, as after a loss of unknown extent (see `vnodes`). Tables with N = 1 are distrusted only for
+//! and in the checkpoint, as lost (see `distrust`). Tables with N = 1 are distrusted only for
 //! the range of keys that the block covered (see `lost_keys`). The order of the steps makes every crash safe:
 //!
 //! 1. [`Writer::distrust_ranges`], and a commit.
@@ -19,7 +19,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use quoit_ring::{HybridTime, VnodeCount, VnodeIndex};
 
-use super::distrust::{Distrust, PlacementSet};
+use super::distrust::{Cause, DistrustList};
+use super::lost_keys::{KeyRanges, RANGES_BYTES_MAX};
+use super::scope::Scope;
 use super::{Reader, Writer, lock};
 use crate::digest::leaf_of;
 use crate::layout::{all_stand_ins_prefix, token_of};
@@ -51,25 +53,9 @@ impl Writer {
             self.lose_actors(actors.into_values());
         }
         let lost = &Vec::from_iter(lost.iter().filter(|it| it.start[..] < FOR_OTHERS[..]).cloned());
-        let before = self.pending_vnodes().clone();
-        let hit = vnodes_of(lost, self.options.vnodes);
-        // Only a new era can make stored sets incomplete again, and it distrusts every virtual node. So restore the
-        // trust in the others.
-        self.begin_era();
-        for vnode in self.options.vnodes.all() {
-            let is_hit = hit.contains(&vnode);
-            if !is_hit {
-                match before.distrust(vnode) {
-                    None => self.trust_except(vnode, PlacementSet::EMPTY),
-                    Some(Distrust::Of(placements)) => self.trust_except(vnode, placements),
-                    Some(Distrust::All) => {}
-                }
-            }
-            // The new era has also cleared the ranges of earlier losses.
-            if let Some(keys) = before.lost_keys_with(vnode, if is_hit { lost } else { &[] }) {
-                self.limit_loss(vnode, keys);
-            }
-        }
+        let keys = Some(KeyRanges::of(lost.iter().cloned()))
+            .filter(|it| !it.is_empty() && it.encoded_bytes() <= RANGES_BYTES_MAX);
+        self.begin_era(vnodes_of(lost, self.options.vnodes), Cause::Lost, Scope::All, keys);
         let lease = self.pending_lease();
         self.promises.on_part_lost(lease);
         self.shared.lease_at_loss.store(lease.0, Ordering::Release);
@@ -112,8 +98,8 @@ impl Reader {
         HybridTime(self.shared.lease_at_loss.load(Ordering::Acquire))
     }
 
-    /// Returns all distrusted virtual nodes, once after each loss while the store was open; `None` otherwise.
-    pub fn take_loss(&self) -> Option<Vec<(VnodeIndex, Distrust)>> {
-        self.shared.has_lost.swap(false, Ordering::AcqRel).then(|| self.distrusted())
+    /// Returns the list of distrust, once after each loss while the store was open; `None` otherwise.
+    pub fn take_loss(&self) -> Option<DistrustList> {
+        self.shared.has_lost.swap(false, Ordering::AcqRel).then(|| self.distrust_list())
     }
 }

@@ -5,18 +5,17 @@
 //! the whole virtual node. Nobody can refill tables with N = 1. Their keys in the range are refused until an operator
 //! accepts the loss, and their other keys in the virtual node are served as before.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quoit_ring::{Placement, VnodeIndex};
+use quoit_ring::Placement;
 
 /// The placement of tables that no other replica can refill.
 pub(super) const UNREPLICATED: Placement = Placement::new(1);
 
 /// Maximum size of all encoded ranges together, because every checkpoint contains them. A virtual node whose ranges
 /// do not fit is distrusted as a whole.
-const BYTES_MAX: usize = 256 << 10;
+pub(super) const RANGES_BYTES_MAX: usize = 256 << 10;
 
 /// Ranges of stored keys: ascending, none of them empty, with keys between one and the next.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -24,7 +23,7 @@ pub(super) struct KeyRanges(Vec<Range<Bytes>>);
 
 impl KeyRanges {
     /// Sorts ranges, joins those that overlap or touch, and drops empty ones.
-    fn of(ranges: impl IntoIterator<Item = Range<Bytes>>) -> Self {
+    pub(super) fn of(ranges: impl IntoIterator<Item = Range<Bytes>>) -> Self {
         let bounds = ranges.into_iter().map(|range| (range.start, range.end));
         let mut bounds: Vec<(Bytes, Bytes)> = bounds.filter(|(start, end)| start < end).collect();
         bounds.sort_unstable();
@@ -40,30 +39,38 @@ impl KeyRanges {
         Self(joined)
     }
 
-    /// Adds the parts of other ranges that lie between `first` (included) and `end` (excluded).
-    pub(super) fn with(self, others: &[Range<Bytes>], first: &Bytes, end: Option<&Bytes>) -> Self {
-        let parts = others.iter().map(|other| {
-            let to = end.map_or(&other.end, |end| end.min(&other.end));
-            other.start.clone().max(first.clone())..to.clone()
-        });
-        Self::of(self.0.into_iter().chain(parts))
+    /// The parts of some ranges that lie between `first` (included) and `end` (excluded).
+    pub(super) fn within(ranges: &[Range<Bytes>], first: &Bytes, end: Option<&Bytes>) -> Self {
+        Self::of(ranges.iter().map(|range| {
+            let to = end.map_or(&range.end, |end| end.min(&range.end));
+            range.start.clone().max(first.clone())..to.clone()
+        }))
+    }
+
+    /// The keys of both.
+    pub(super) fn and(self, other: Self) -> Self {
+        Self::of(self.0.into_iter().chain(other.0))
+    }
+
+    pub(super) fn as_slice(&self) -> &[Range<Bytes>] {
+        &self.0
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    fn contain(&self, key: &[u8]) -> bool {
+    pub(super) fn contain(&self, key: &[u8]) -> bool {
         self.0.iter().any(|range| range.start[..] <= *key && *key < range.end[..])
     }
 
     /// Whether any key from `from` (included) up to `to` (excluded; to the end where `None`) may be in a range.
-    fn overlap(&self, from: &[u8], to: Option<&[u8]>) -> bool {
+    pub(super) fn overlap(&self, from: &[u8], to: Option<&[u8]>) -> bool {
         let is_before_end = |range: &Range<Bytes>| to.is_none_or(|to| range.start[..] < *to);
         self.0.iter().any(|range| *from < range.end[..] && is_before_end(range))
     }
 
-    fn encoded_bytes(&self) -> usize {
+    pub(super) fn encoded_bytes(&self) -> usize {
         let of_range = |range: &Range<Bytes>| 8 + range.start.len() + range.end.len();
         4 + self.0.iter().map(of_range).sum::<usize>()
     }
@@ -100,74 +107,6 @@ fn take_key(input: &mut &[u8]) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(key))
 }
 
-/// The ranges that virtual nodes may have lost. A virtual node without an entry may have lost any key.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct LostKeys {
-    ranges: BTreeMap<VnodeIndex, KeyRanges>,
-    /// Size of all ranges, encoded.
-    bytes: usize,
-}
-
-impl LostKeys {
-    pub(super) fn is_empty(&self) -> bool {
-        self.ranges.is_empty()
-    }
-
-    pub(super) fn of(&self, vnode: VnodeIndex) -> Option<&KeyRanges> {
-        self.ranges.get(&vnode)
-    }
-
-    /// Notes which keys a virtual node may have lost. Returns `false`, and leaves the virtual node without an entry,
-    /// if there is no room for the ranges.
-    pub(super) fn insert(&mut self, vnode: VnodeIndex, ranges: KeyRanges) -> bool {
-        self.remove(vnode);
-        let bytes = self.bytes + ranges.encoded_bytes();
-        if ranges.is_empty() || bytes > BYTES_MAX {
-            return false;
-        }
-        self.bytes = bytes;
-        self.ranges.insert(vnode, ranges);
-        true
-    }
-
-    pub(super) fn remove(&mut self, vnode: VnodeIndex) {
-        let removed = self.ranges.remove(&vnode);
-        self.bytes -= removed.map_or(0, |ranges| ranges.encoded_bytes());
-    }
-
-    /// Whether a distrusted virtual node may have lost this key.
-    pub(super) fn may_have(&self, vnode: VnodeIndex, key: &[u8]) -> bool {
-        self.of(vnode).is_none_or(|ranges| ranges.contain(key))
-    }
-
-    /// Whether a distrusted virtual node may have lost a key from `from` (included) up to `to` (excluded; to the end
-    /// where `None`).
-    pub(super) fn may_have_any(&self, vnode: VnodeIndex, from: &[u8], to: Option<&[u8]>) -> bool {
-        self.of(vnode).is_none_or(|ranges| ranges.overlap(from, to))
-    }
-
-    /// ```text
-    /// u32 virtual nodes, for each, ascending: u32 virtual node | its ranges
-    /// ```
-    pub(super) fn encode_into(&self, out: &mut BytesMut) {
-        out.put_u32_le(u32::try_from(self.ranges.len()).expect("at most Q"));
-        for (vnode, ranges) in &self.ranges {
-            out.put_u32_le(vnode.0);
-            ranges.encode_into(out);
-        }
-    }
-
-    /// Reads what [`LostKeys::encode_into`] wrote: virtual nodes with their ranges, which are never empty.
-    pub(super) fn decode(input: &mut &[u8]) -> Option<Vec<(VnodeIndex, KeyRanges)>> {
-        let mut decoded = Vec::new();
-        for _ in 0..input.try_get_u32_le().ok()? {
-            let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
-            decoded.push((vnode, KeyRanges::decode(input)?));
-        }
-        decoded.is_sorted_by(|(one, _), (next, _)| one < next).then_some(decoded)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,11 +128,11 @@ mod tests {
     fn only_the_part_of_a_range_inside_the_virtual_node_is_added() {
         let (first, end) = (Bytes::from_static(b"f"), Bytes::from_static(b"k"));
         let lost = [range("a", "b"), range("c", "g"), range("i", "z")];
-        let within = KeyRanges::default().with(&lost, &first, Some(&end));
+        let within = KeyRanges::within(&lost, &first, Some(&end));
         assert_eq!(within, KeyRanges(vec![range("f", "g"), range("i", "k")]));
-        let last = KeyRanges::default().with(&lost, &first, None);
+        let last = KeyRanges::within(&lost, &first, None);
         assert_eq!(last, KeyRanges(vec![range("f", "g"), range("i", "z")]));
-        assert!(KeyRanges::default().with(&lost[..1], &first, None).is_empty());
+        assert!(KeyRanges::within(&lost[..1], &first, None).is_empty());
     }
 
     #[test]
@@ -209,50 +148,24 @@ mod tests {
     }
 
     #[test]
-    fn lost_keys_read_back_and_any_other_bytes_are_refused() {
-        let mut lost = LostKeys::default();
-        let (three, one) =
-            (KeyRanges::of([range("c", "d"), range("x", "yz")]), KeyRanges::of([range("a", "b")]));
-        assert!(
-            lost.insert(VnodeIndex(3), three.clone()) && lost.insert(VnodeIndex(1), one.clone())
-        );
-        let mut out = BytesMut::new();
-        lost.encode_into(&mut out);
+    fn ranges_read_back_and_any_other_bytes_are_refused() {
+        let (ranges, mut out) =
+            (KeyRanges::of([range("c", "d"), range("x", "yz")]), BytesMut::new());
+        ranges.encode_into(&mut out);
         #[rustfmt::skip]
         let golden = [
-            2, 0, 0, 0,
-            1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, b'a', 1, 0, 0, 0, b'b',
-            3, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, b'c', 1, 0, 0, 0, b'd',
-            1, 0, 0, 0, b'x', 2, 0, 0, 0, b'y', b'z',
+            2, 0, 0, 0, 1, 0, 0, 0, b'c', 1, 0, 0, 0, b'd', 1, 0, 0, 0, b'x', 2, 0, 0, 0, b'y', b'z',
         ];
-        assert_eq!(&out[..], golden);
-        let mut input = &golden[..];
-        assert_eq!(
-            LostKeys::decode(&mut input),
-            Some(vec![(VnodeIndex(1), one), (VnodeIndex(3), three)])
-        );
-        assert!(input.is_empty());
+        assert_eq!((&out[..], ranges.encoded_bytes()), (&golden[..], golden.len()));
+        assert_eq!(KeyRanges::decode(&mut &golden[..]), Some(ranges));
         for length in 0..golden.len() {
-            assert_eq!(LostKeys::decode(&mut &golden[..length]), None);
+            assert_eq!(KeyRanges::decode(&mut &golden[..length]), None);
         }
-        // A virtual node out of order, no ranges, a key of 4 GiB, and a range that ends before it begins.
-        for (at, wrong) in [(4, 3), (8, 0), (15, 255), (16, b'c')] {
+        // No ranges, a key of 4 GiB, and a range that ends before it begins.
+        for (at, wrong) in [(0, 0), (7, 255), (8, b'e')] {
             let mut damaged = golden;
             damaged[at] = wrong;
-            assert_eq!(LostKeys::decode(&mut &damaged[..]), None, "byte {at}");
+            assert_eq!(KeyRanges::decode(&mut &damaged[..]), None, "byte {at}");
         }
-    }
-
-    #[test]
-    fn a_virtual_node_whose_ranges_do_not_fit_may_have_lost_any_key() {
-        let long =
-            |bytes: usize| KeyRanges::of([Bytes::from_static(b"a")..vec![b'b'; bytes].into()]);
-        let mut lost = LostKeys::default();
-        assert!(lost.insert(VnodeIndex(1), long(BYTES_MAX / 2)));
-        assert!(!lost.insert(VnodeIndex(2), long(BYTES_MAX / 2)));
-        assert!(!lost.may_have(VnodeIndex(1), b"c") && lost.may_have(VnodeIndex(2), b"c"));
-        lost.remove(VnodeIndex(1));
-        assert_eq!(lost, LostKeys::default());
-        assert!(lost.insert(VnodeIndex(2), long(BYTES_MAX / 2)));
     }
 }

@@ -120,9 +120,6 @@ pub fn open(
         paused_counts: BTreeMap::new(),
         freezes: Freezes::default(),
     };
-    if found.has_unknown_loss {
-        writer.note_other_loss()?;
-    }
     engine.want_separate(writer.digests.separate_tables());
     for (key, placement) in found.incomplete {
         writer.mark_incomplete(key, placement)?;

@@ -210,6 +210,8 @@ impl Writer {
                     authority: authority.unwrap_or_default(),
                     floor,
                     is_refilled: trusted_from > Era(0),
+                    has_all_states: trusted_from == Era(0)
+                        || self.pending_vnodes().is_only_unsynced(key, *placement),
                 };
                 self.merge(key, held, &incoming, values)
             }

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use quoit_ring::{HybridTime, Placement, TableId, VnodeIndex};
 
 use super::access::Access;
-use super::distrust::Distrust;
+use super::distrust::DistrustList;
+use super::scope::Scope;
 use super::skipping::scan_table;
 use super::trust::{Published, Trust};
 use super::{Shared, lock};
@@ -403,8 +404,13 @@ impl Reader {
 
     /// The virtual nodes that are distrusted until enough other replicas have been merged in, ascending, and which of
     /// their tables are.
-    pub fn distrusted(&self) -> Vec<(VnodeIndex, Distrust)> {
-        self.shared.vnodes.get().distrusted().collect()
+    pub fn distrusted(&self) -> Vec<(VnodeIndex, Scope)> {
+        self.shared.vnodes.get().list.scopes().collect()
+    }
+
+    /// The list of distrust after the last commit.
+    pub fn distrust_list(&self) -> DistrustList {
+        self.shared.vnodes.get().list.clone()
     }
 
     /// Sequence of the last durable record of the log. No later start finds less, unless the disk fails.

@@ -5,7 +5,7 @@
 //!   2, lease:        u64 hybrid time
 //!   4, value:        u16 length | stored key | u8 placement | u32 CRC-32C of everything before | the value
 //!   5, value's end:  u16 length | stored key | u8 placement | u32 CRC-32C of everything before
-//!   6, new era:      u32 era
+//!   6, new era:      u32 era; everything is lost (only in the logs of earlier releases)
 //!   7, trust:        u32 era | u32 virtual node
 //!                    | 4 bytes: placements that stay distrusted, ascending, then zeros
 //!   8, floor:        u32 virtual node | u64 floor | u32 zero
@@ -13,9 +13,9 @@
 //!                    | u8 flags (1: over damage, 2: gone, 4: relabelled, 8: receipts) | only if relabelled: u8 former placement
 //!                    | only with receipts (see `calls`): u64 time of the ballot before, u64 running time
 //!                    | the change of the digests | envelope (see `stored`)
-//!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (see `lost_keys`)
-//!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | u64 zero
-//!                    | for each, ascending: u32 virtual node
+//!   10, lost keys:   u32 era | u32 virtual node | ranges of keys (only in the logs of earlier releases)
+//!   11, distrust:    u32 era | u32 number of virtual nodes, at least 1 | 4 bytes: the scope | u32 cause
+//!                    | for each, ascending: u32 virtual node | if they are known: ranges of keys (see `lost_keys`)
 //!   12, count:       a step of the count of a separate table (see `record::separate`)
 //!   13, masks:       the removal of separate tables, or of their virtual nodes (see `record::separate`)
 //!   14, ingested:    the keys of rows that are not logged (see `record::separate`)
@@ -29,7 +29,7 @@
 //!
 //! **Damaged records.** The key has its own checksum, so a record that is damaged elsewhere still tells which key it
 //! was about. Records without a key are recognised by their length: 5 bytes are an era, 9 a lease, 13 trust, 17 a
-//! floor. All other records are longer. The zeros in a record of distrust are there for this reason.
+//! floor. All other records are longer.
 //!
 //! **Flags.** *Over damage*: the key could not be read when the record was made, so the change of the digests lacks
 //! the pairs that were there. *Gone*: the key is removed from the tables, because an absent key says the same.
@@ -43,9 +43,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use quoit_ring::{HybridTime, Placement, VnodeIndex};
 
 use super::calls::Receipting;
-use super::distrust::PlacementSet;
+use super::distrust::Cause;
 use super::lost_keys::KeyRanges;
 use super::masks::Masking;
+use super::scope::{PlacementSet, Scope};
+use super::vnodes::NewEra;
 use crate::codec;
 use crate::digest::{BUCKET_BYTES, BucketDelta, Count, Delta, Digests};
 use crate::layout::StoredKey;
@@ -74,7 +76,6 @@ const RELABELLED: u8 = 4;
 const RECEIPTS: u8 = 8;
 const RECEIPTING_BYTES: usize = 16;
 const LEASE_BYTES: usize = 9;
-const ERA_BYTES: usize = 5;
 const TRUST_BYTES: usize = 13;
 const FLOOR_BYTES: usize = 17;
 /// Size of a record of distrust before its virtual nodes.
@@ -101,12 +102,13 @@ pub(super) enum Record {
     Lease(HybridTime),
     /// A new era begins: every virtual node is distrusted.
     Era(Era),
-    /// A new era begins: these virtual nodes are distrusted, and the others stay as they are.
-    Distrust(Era, Vec<VnodeIndex>),
+    /// A new era begins: some virtual nodes are distrusted, and the others stay as they are.
+    Distrust(NewEra),
     /// In this era a virtual node is trusted again, except for tables with these placements.
     Trust(Era, VnodeIndex, PlacementSet),
-    /// In this era, tables with N = 1 are distrusted only for these keys of a virtual node.
-    LostKeys(Era, VnodeIndex, KeyRanges),
+    /// Narrowed a loss to some keys. It has no effect any more, because a checkpoint with these keys has always followed it before
+    /// any data was cut out.
+    LostKeys,
     /// A virtual node's floor is raised.
     Floor(VnodeIndex, HybridTime),
     /// An entry that is no key's set was written; `None` removes it.
@@ -304,26 +306,33 @@ pub(super) fn lease_record(lease: HybridTime) -> Bytes {
 }
 
 /// Encodes the record of a new era.
-pub(super) fn era_record(era: Era) -> Bytes {
-    let mut out = BytesMut::with_capacity(ERA_BYTES);
-    out.put_u8(KIND_ERA);
-    out.put_u32_le(era.0);
-    out.freeze()
-}
-
-/// Encodes the record of an era that distrusts some virtual nodes: at least one, ascending.
 ///
-/// One record has all of them. Otherwise a crash could cut off the end of the batch, and leave an era without the
-/// virtual nodes that it distrusts.
-pub(super) fn distrust_record(era: Era, vnodes: &[VnodeIndex]) -> Bytes {
+/// One record has all its virtual nodes. Otherwise a crash could cut off the end of the batch, and leave an era without some of
+/// them.
+pub(super) fn distrust_record(new: &NewEra) -> Bytes {
+    let NewEra { era, vnodes, cause, scope, keys } = new;
     assert!(!vnodes.is_empty(), "an empty list would have the length of a floor's record");
-    let mut out = BytesMut::with_capacity(DISTRUST_BYTES + size_of_val(vnodes));
+    let mut out = BytesMut::with_capacity(DISTRUST_BYTES + size_of_val(&vnodes[..]));
     out.put_u8(KIND_DISTRUST);
     out.put_u32_le(era.0);
     out.put_u32_le(u32::try_from(vnodes.len()).expect("at most Q"));
-    out.put_u64_le(0);
+    out.put_slice(&scope.to_bytes());
+    out.put_u32_le(*cause as u32);
     vnodes.iter().for_each(|vnode| out.put_u32_le(vnode.0));
+    keys.iter().for_each(|keys| keys.encode_into(&mut out));
     out.freeze()
+}
+
+fn take_distrust(mut input: &[u8]) -> Option<NewEra> {
+    let era = Era(input.try_get_u32_le().ok()?);
+    let count = input.try_get_u32_le().ok().filter(|count| *count > 0)?;
+    let scope = Scope::from_bytes(input.try_get_u32_le().ok()?.to_le_bytes())?;
+    let cause = Cause::from_byte(input.try_get_u32_le().ok()?.try_into().ok()?)?;
+    let vnodes = (0..count).map(|_| input.try_get_u32_le().ok().map(VnodeIndex));
+    let vnodes: Vec<VnodeIndex> = vnodes.collect::<Option<_>>()?;
+    let keys = if input.is_empty() { None } else { Some(KeyRanges::decode(&mut input)?) };
+    let is_right = input.is_empty() && vnodes.is_sorted_by(|a, b| a < b);
+    is_right.then_some(NewEra { era, vnodes, cause, scope, keys })
 }
 
 /// Encodes the record of a virtual node that is trusted again.
@@ -333,16 +342,6 @@ pub(super) fn trust_record(era: Era, vnode: VnodeIndex, except: PlacementSet) ->
     out.put_u32_le(era.0);
     out.put_u32_le(vnode.0);
     out.put_slice(&except.to_bytes());
-    out.freeze()
-}
-
-/// Encodes the record of the keys that a virtual node may have lost.
-pub(super) fn lost_keys_record(era: Era, vnode: VnodeIndex, keys: &KeyRanges) -> Bytes {
-    let mut out = BytesMut::new();
-    out.put_u8(KIND_LOST_KEYS);
-    out.put_u32_le(era.0);
-    out.put_u32_le(vnode.0);
-    keys.encode_into(&mut out);
     out.freeze()
 }
 
@@ -369,17 +368,7 @@ impl Record {
                 let era = Era(input.try_get_u32_le().ok()?);
                 input.is_empty().then_some(Self::Era(era))
             }
-            KIND_DISTRUST => {
-                let era = Era(input.try_get_u32_le().ok()?);
-                let count = input.try_get_u32_le().ok()? as usize;
-                let zero = input.try_get_u64_le().ok()?;
-                if zero != 0 || count == 0 || count.checked_mul(4) != Some(input.len()) {
-                    return None;
-                }
-                let vnodes: Vec<VnodeIndex> =
-                    (0..count).map(|_| VnodeIndex(input.get_u32_le())).collect();
-                vnodes.is_sorted_by(|a, b| a < b).then_some(Self::Distrust(era, vnodes))
-            }
+            KIND_DISTRUST => take_distrust(&input).map(Self::Distrust),
             KIND_TRUST => {
                 let era = Era(input.try_get_u32_le().ok()?);
                 let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
@@ -387,13 +376,7 @@ impl Record {
                 let except = PlacementSet::from_bytes(except).filter(|_| input.is_empty())?;
                 Some(Self::Trust(era, vnode, except))
             }
-            KIND_LOST_KEYS => {
-                let era = Era(input.try_get_u32_le().ok()?);
-                let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
-                let mut rest = &input[..];
-                let keys = KeyRanges::decode(&mut rest)?;
-                rest.is_empty().then_some(Self::LostKeys(era, vnode, keys))
-            }
+            KIND_LOST_KEYS => Some(Self::LostKeys),
             KIND_FLOOR => {
                 let vnode = VnodeIndex(input.try_get_u32_le().ok()?);
                 let floor = HybridTime(input.try_get_u64_le().ok()?);

@@ -75,8 +75,8 @@ impl Writer {
             return Err(older(closed, greatest));
         }
         let values = if with_values { self.all_values(key, &held.set)? } else { Some(Vec::new()) };
-        let is_complete =
-            !held.is_incomplete || (!held.is_marked && self.has_kept_states(key, learns));
+        let is_complete = !held.is_incomplete
+            || (!held.is_marked && self.has_kept_states(key, placement, learns));
         let promised = match values {
             Some(values) if is_complete => Promised { set: held.encoded, values, floor },
             Some(values) if learns && !held.is_marked => {
@@ -138,9 +138,6 @@ impl Writer {
     /// With `only`, the node is no replica of this table alone.
     pub fn forget_promises(&mut self, vnodes: &BTreeSet<VnodeIndex>, only: Option<TableId>) {
         let count = self.options.vnodes;
-        // After a power failure, the lease stands for the promises of all keys, as in a trusted virtual node.
-        self.vnodes.forget_power_failure(vnodes, only);
-        self.batch.vnodes.iter_mut().for_each(|pending| pending.forget_power_failure(vnodes, only));
         self.promises.forget(|key| {
             vnodes.contains(&count.vnode_of(key.token())) && only.is_none_or(|it| it == key.table())
         });
@@ -189,7 +186,7 @@ impl Writer {
         self.batch.accepting.push(self.options.vnodes.vnode_of(key.token()));
         let vnodes = self.pending_vnodes();
         let is_distrusted = vnodes.trusted_from(key, Some(placement)) > Era(0)
-            && !self.has_kept_states(key, learns);
+            && !self.has_kept_states(key, placement, learns);
         // The accepted state is all that there is under the key, so it ends the key's own mark. But a replica that has
         // lost its data has lost its promises too. There the key counts only together with its virtual node.
         let before = if is_distrusted {
@@ -212,8 +209,8 @@ impl Writer {
 
     /// Whether the key's virtual node has all its states although it is distrusted (see `runs`). A learner has never had
     /// all of them.
-    fn has_kept_states(&self, key: &StoredKey, learns: bool) -> bool {
-        !learns && self.pending_vnodes().has_only_lost_power(key)
+    fn has_kept_states(&self, key: &StoredKey, placement: Placement, learns: bool) -> bool {
+        !learns && self.pending_vnodes().is_only_unsynced(key, placement)
     }
 
     /// Reserves a key for the coordinator whose state it holds under `ballot`, if the coordinator asks for it.

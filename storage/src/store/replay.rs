@@ -81,8 +81,6 @@ pub(super) struct Replayed {
     pub(super) incomplete: BTreeMap<StoredKey, Placement>,
     /// The last lease is lost. That in the checkpoint is an earlier one.
     pub(super) is_lease_lost: bool,
-    /// A new era has begun, because of a loss of unknown extent.
-    pub(super) has_unknown_loss: bool,
     /// Derived entries may be missing.
     pub(super) must_derive: bool,
     /// The findings are in no checkpoint yet. Save one before the store accepts a write.
@@ -190,7 +188,7 @@ impl<'a> Replay<'a> {
     /// Begins an era that is later than `last` and than the current one.
     fn begin_era(&mut self, last: Era) {
         let last = self.checkpoint.vnodes.era().max(last);
-        self.checkpoint.vnodes.begin_era(Era(last.0 + 1));
+        self.checkpoint.vnodes.lose_all(Era(last.0 + 1));
     }
 
     /// The options for opening the log: which records are needed, and up to which sequence records must exist.
@@ -250,24 +248,20 @@ impl<'a> Replay<'a> {
             }
             Record::Era(era) => {
                 if sequence > self.checkpoint.sequence {
-                    self.checkpoint.vnodes.begin_era(era);
+                    self.checkpoint.vnodes.lose_all(era);
                 }
             }
-            Record::Distrust(era, vnodes) => {
+            Record::Distrust(new) => {
                 if sequence > self.checkpoint.sequence {
-                    self.checkpoint.vnodes.distrust_some(era, &vnodes);
+                    self.checkpoint.vnodes.begin(&new);
                 }
             }
             Record::Trust(era, vnode, except) => {
                 if sequence > self.checkpoint.sequence && era == self.checkpoint.vnodes.era() {
-                    self.checkpoint.vnodes.trust(vnode, except);
+                    self.checkpoint.vnodes.list.end(vnode, except);
                 }
             }
-            Record::LostKeys(era, vnode, keys) => {
-                if sequence > self.checkpoint.sequence && era == self.checkpoint.vnodes.era() {
-                    self.checkpoint.vnodes.limit_loss(vnode, keys);
-                }
-            }
+            Record::LostKeys => {}
             Record::Floor(vnode, floor) => {
                 self.checkpoint.vnodes.raise_floor(vnode, floor);
             }
@@ -506,7 +500,6 @@ impl<'a> Replay<'a> {
             journal: self.journal,
             incomplete: self.incomplete,
             is_lease_lost: self.is_lease_lost,
-            has_unknown_loss: self.has_unknown_loss,
             must_derive,
             needs_checkpoint,
             closed: self.closed,

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::{Bytes, BytesMut};
-use quoit_ring::{HybridTime, NodeId, Placement, TableId, VnodeIndex};
+use quoit_ring::{HybridTime, NodeId, TableId, VnodeIndex};
 
 use super::batch::Batch;
 use super::calls::CallMemory;
 use super::dead_runs::DeadRuns;
-use super::distrust::PlacementSet;
+use super::distrust::Cause;
 use super::due::Fronts;
 use super::freeze::Freezes;
 use super::heads::Heads;
@@ -22,10 +22,10 @@ use super::ingestion::Unflushed;
 use super::lost_keys::KeyRanges;
 use super::promises::Promises;
 use super::record::{
-    count_record, distrust_record, era_record, floor_record, ingested_record, lease_record,
-    lost_keys_record, trust_record,
+    count_record, distrust_record, floor_record, ingested_record, lease_record, trust_record,
 };
-use super::vnodes::Vnodes;
+use super::scope::{PlacementSet, Scope};
+use super::vnodes::{NewEra, Vnodes};
 use super::{Checkpoint, Shared, StoreOptions, lock};
 use crate::digest::Digests;
 use crate::disk::{Disk, is_full};
@@ -130,37 +130,30 @@ impl Writer {
 
     /// Distrusts every virtual node from the next commit on: this replica counts for no key until the key is rebuilt
     /// or its virtual node is trusted again. For losses that the store cannot see, such as an older copy of the disk.
-    pub fn begin_era(&mut self) {
-        let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
-        let era = Era(vnodes.era().0 + 1);
-        vnodes.begin_era(era);
-        self.batch.vnode_records.push(era_record(era));
+    pub fn lose_all(&mut self) -> Era {
+        self.distrust(&Vec::from_iter(self.options.vnodes.all()), Cause::Lost, Scope::All)
     }
 
-    /// Distrusts some virtual nodes from the next commit on, for all tables. The others stay as they are. For virtual
-    /// nodes that this node is about to copy from their owners, or that it has handed over and is about to delete.
-    ///
-    /// This begins an era: in other distrusted virtual nodes, keys that were rebuilt are incomplete again until their
-    /// virtual node is trusted.
-    pub fn distrust(&mut self, vnodes: &[VnodeIndex]) {
-        let ascending: BTreeSet<VnodeIndex> = vnodes.iter().copied().collect();
-        if ascending.is_empty() {
-            return;
+    /// Adds an entry to the list of distrust with the next commit, for some tables in some virtual nodes. Returns its era.
+    pub fn distrust(&mut self, vnodes: &[VnodeIndex], cause: Cause, scope: Scope) -> Era {
+        self.begin_era(vnodes.iter().copied().collect(), cause, scope, None)
+    }
+
+    pub(super) fn begin_era(
+        &mut self,
+        vnodes: BTreeSet<VnodeIndex>,
+        cause: Cause,
+        scope: Scope,
+        keys: Option<KeyRanges>,
+    ) -> Era {
+        if !vnodes.is_empty() {
+            let pending = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
+            let era = Era(pending.era().0 + 1);
+            let new = NewEra { era, vnodes: vnodes.into_iter().collect(), cause, scope, keys };
+            pending.begin(&new);
+            self.batch.vnode_records.push(distrust_record(&new));
         }
-        let ascending: Vec<VnodeIndex> = ascending.into_iter().collect();
-        let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
-        let era = Era(vnodes.era().0 + 1);
-        vnodes.distrust_some(era, &ascending);
-        self.batch.vnode_records.push(distrust_record(era, &ascending));
-    }
-
-    /// As [`Writer::distrust`], but for the tables of one placement only. Virtual nodes that are distrusted already stay as
-    /// they are. If a crash cuts off the end of the batch, some virtual nodes are distrusted for all tables, and are refilled.
-    pub fn distrust_placement(&mut self, vnodes: &[VnodeIndex], placement: Placement) {
-        let is_trusted = |vnode: &VnodeIndex| self.pending_vnodes().distrust(*vnode).is_none();
-        let trusted: Vec<VnodeIndex> = vnodes.iter().copied().filter(is_trusted).collect();
-        self.distrust(&trusted);
-        trusted.into_iter().for_each(|vnode| self.trust_except(vnode, placement.into()));
+        self.pending_vnodes().era()
     }
 
     /// Trusts a virtual node again with the next commit, after enough other replicas have been merged in. Its absent
@@ -175,20 +168,11 @@ impl Writer {
     /// As [`Writer::trust`], but tables with one of the placements in `except` stay distrusted.
     pub fn trust_except(&mut self, vnode: VnodeIndex, except: PlacementSet) {
         let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
-        if vnodes.trust(vnode, except) {
+        if vnodes.list.end(vnode, except) {
             let record = trust_record(vnodes.era(), vnode, except);
             self.log_ingested(vnode);
             // Neither refills nor moves copy receipts.
             self.note_gap(Some(vnode));
-            self.batch.vnode_records.push(record);
-        }
-    }
-
-    /// Limits the distrust of a virtual node to some keys with the next commit. Only for tables with N = 1.
-    pub(super) fn limit_loss(&mut self, vnode: VnodeIndex, lost: KeyRanges) {
-        let vnodes = self.batch.vnodes.get_or_insert_with(|| self.vnodes.clone());
-        let record = lost_keys_record(vnodes.era(), vnode, &lost);
-        if vnodes.limit_loss(vnode, lost) {
             self.batch.vnode_records.push(record);
         }
     }
@@ -277,12 +261,7 @@ impl Writer {
         if let Some(record) = ingested {
             self.on_ingested(record, batch.ingested_keys(), last);
         }
-        let era = self.vnodes.era();
-        self.publish(batch, last)?;
-        if self.vnodes.era() > era {
-            self.note_era_of_move();
-        }
-        Ok(())
+        self.publish(batch, last)
     }
 
     /// Writes a batch to the log, in the order that [`Batch`] describes.

@@ -17,6 +17,7 @@ use super::datacenters::DatacenterChanges;
 use super::disks::{CopyRates, Disks};
 use crate::command;
 use crate::durability::{Durability, RiskChanges};
+use crate::interruption_text;
 use crate::shortage::tables_at_risk;
 use crate::status::tables_text;
 use crate::text::{bytes_text, count_of, list_text, names_text, uptime_text};
@@ -253,7 +254,12 @@ impl Proposal {
         let is_any = !tables.is_empty();
         is_any.then(|| {
             let tables = tables_text(tables);
-            format!("Only {nodes} may have some writes to {tables}: these are lost")
+            let interrupted = self.started.tables_lost_with(|node| self.started.is_dead(node));
+            let tracking = interruption_text(&interrupted).map(|text| format!("; {text}"));
+            format!(
+                "Only {nodes} may have some writes to {tables}: these are lost{}",
+                tracking.unwrap_or_default()
+            )
         })
     }
 

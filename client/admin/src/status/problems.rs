@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use quoit_client::CERTIFICATE_REFUSED;
+use quoit_protocol::status::NodeStatus;
 use quoit_protocol::status::PLAN_WAITS;
 use quoit_ring::{ConflictPolicy, Epoch, Level, NodeId, Placement, VnodeIndex};
 
@@ -285,10 +286,26 @@ impl ClusterView {
                 (reads, 0) => (LostLevel::Read(options.read_level), reads),
                 (reads, writes) => (LostLevel::Both, reads.max(writes)),
             };
-            // A lower level helps only in virtual nodes that still have a replica, and never in a `register` table,
+            // A lower level helps only in virtual nodes that still have a replica which counts, and never in a `register` table,
             // which always asks a majority.
-            let has_levels = options.policy != ConflictPolicy::Register;
-            let lost = (level, vnodes, has_levels && lost(Level::One) < vnodes);
+            let helps = |vnode: VnodeIndex| {
+                let is_met = |level| {
+                    self.is_possible(
+                        counted_level(options, level),
+                        table.placement(),
+                        vnode,
+                        outage,
+                    )
+                };
+                !(is_met(options.read_level) && is_met(options.write_level))
+                    && self
+                        .record
+                        .primaries(vnode, table.placement())
+                        .any(|it| self.may_answer(it, outage))
+            };
+            let may_lower =
+                options.policy != ConflictPolicy::Register && self.record.vnodes.all().any(helps);
+            let lost = (level, vnodes, may_lower);
             match shared.iter_mut().find(|(known, _)| *known == lost) {
                 Some((_, tables)) => tables.push(table.name.clone()),
                 None => shared.push((lost, vec![table.name.clone()])),
@@ -327,6 +344,13 @@ impl ClusterView {
             })
         };
         shared.into_iter().map(problem).collect()
+    }
+
+    /// Whether a member may count as a replica. One that has started alone cannot know whether its disk has lost data.
+    fn may_answer(&self, node: NodeId, outage: &Outage<'_>) -> bool {
+        let counts =
+            |it: &NodeStatus| it.state != "starting" && it.recovering_vnodes < it.replica_vnodes;
+        !outage.down.contains(&node) && self.answers.get(&node).is_none_or(counts)
     }
 
     /// Returns a problem for each bucket that lacks more fragments than its code can lose.

@@ -70,7 +70,13 @@ pub(crate) async fn recover(
         "the latest revocations, roles and deletions of tokens may be lost: look at `{} access list` afterwards",
         command::client()
     ));
-    arguments.consent.require(client, &loss_text(lost, &tables), CONFIRMATION)?;
+    let mut text = loss_text(lost, &tables);
+    let interrupted = recovered.tables_lost_with(|node| recovered.is_dead(node));
+    text.extend(
+        quoit_admin::interruption_text(&interrupted)
+            .map(|it| format!("; with the next plan, {it}")),
+    );
+    arguments.consent.require(client, &text, CONFIRMATION)?;
 
     let changes = answers.members.keys().map(|node| {
         let change = MembersChange::Recover(Box::new(recovered.clone()));

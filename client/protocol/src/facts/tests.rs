@@ -121,6 +121,7 @@ fn all_requests_have_the_listed_facts() {
         (AskStatus {}.into(), "8 Observe Never - Status -"),
         (AskRecord::default().into(), "8 Connect Hedged - - -"),
         (AcceptLoss { vnode: None }.into(), "8 Operate Never - Status accept_loss vnode all"),
+        (crate::AskLosses { vnode: None }.into(), "9 Observe Hedged - Status -"),
         (AskRepair::default().into(), "8 Observe Never - Status -"),
         (
             AskRepair { run: true, ..AskRepair::default() }.into(),

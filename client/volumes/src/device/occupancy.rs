@@ -15,6 +15,7 @@ use quoit_ring::VnodeIndex;
 use super::Device;
 use super::reading::AT_ONCE;
 use crate::Error;
+use crate::losses::whole_from;
 use crate::piece::{Piece, Region, Sectors, WHOLE};
 
 /// Number of keys by which a request advances a scan.
@@ -46,6 +47,7 @@ impl Device {
     pub(super) fn is_vacant(&self, region: Region) -> bool {
         let occupancy = &self.state().occupancy;
         !occupancy.is_marked(region)
+            && whole_from(&self.source.losses, region) == 0
             && occupancy.scanned.contains(&self.source.volumes.vnode_of(region))
     }
 

@@ -12,6 +12,7 @@ use quoit_ring::Level;
 
 use super::{Device, RETRY_MS, Source};
 use crate::catalog::Point;
+use crate::losses::whole_from;
 use crate::piece::{Extent, Piece, Region, Sectors, WHOLE, bytes_of, resolve, split};
 use crate::{Error, REGION_BYTES};
 
@@ -82,10 +83,12 @@ impl Device {
         if self.is_vacant(region) {
             return Ok(vec![Extent { sectors, piece: None }]);
         }
-        self.patiently(|| {
-            self.with_pieces(region, |pieces| resolve(sectors.clone(), pieces.iter().rev()))
-        })
-        .await
+        let whole_from = whole_from(&self.source.losses, region);
+        let shown = |pieces: &BTreeSet<Piece>| {
+            let whole = pieces.iter().rev().take_while(|it| it.point.generation >= whole_from);
+            resolve(sectors.clone(), whole.chain((whole_from > 0).then_some(&Piece::LOST)))
+        };
+        self.patiently(|| self.with_pieces(region, shown)).await
     }
 
     /// Calls a function with the pieces of a region, which are listed first if need be.
@@ -127,6 +130,9 @@ impl Device {
             let zeros = |at| Bytes::from_static(&ZEROS[..ZEROS.len().min(length - at)]);
             return Ok((0..length).step_by(ZEROS.len()).map(zeros).collect());
         };
+        if piece == Piece::LOST {
+            return Err(Error::Lost);
+        }
         let skipped = bytes_of(&(piece.start..extent.sectors.start));
         let bytes = skipped..skipped + length;
         if let Some(value) = self.state().log.value(piece) {

@@ -11,7 +11,7 @@ use super::writing::value_of;
 use super::{Device, State};
 use crate::Error;
 use crate::collection::{AT_ONCE, Survey};
-use crate::piece::{Region, Sectors, WHOLE, resolve};
+use crate::piece::{Piece, Region, Sectors, WHOLE, resolve};
 
 /// Number of written pieces at which a collection begins before its time.
 const DUE_PIECES: usize = 16_384;
@@ -126,6 +126,9 @@ impl Device {
     /// Writes the contents of a block as one piece, unless a write comes between. So no write ever waits for this.
     async fn rewrite(&self, region: Region, block: Sectors) -> Result<(), Error> {
         let before = self.extents((region, block.clone())).await?;
+        if before.iter().any(|it| it.piece == Some(Piece::LOST)) {
+            return Ok(());
+        }
         let value = value_of(&self.read_in(region, block.clone()).await?.concat());
         self.wait_for_log(|state| state.log.has_room().then_some(())).await?;
         let mut state = self.state();

@@ -51,6 +51,15 @@ pub(crate) fn admit_past(
             let parts = admit_export(id, origin, Export { head, after, limit: u32::MAX }, turn)?;
             Ok(PastRead::Scan(Box::new(ScanParts { past: Some((at, began)), ..parts })))
         }
+        PastPart::Batches(after) => {
+            let head = Head { table: history, level: Some(Level::Quorum), ..head };
+            let parts = admit_export(id, origin, Export { head, after, limit: u32::MAX }, turn)?;
+            Ok(PastRead::Scan(Box::new(ScanParts {
+                past: Some((at, began)),
+                has_only_keys: true,
+                ..parts
+            })))
+        }
         PastPart::Key(key) => {
             let source = Source::Key(key.clone(), record.token(&key.partition));
             read(head.table, key, KeyTask::ReadAt(at), source)

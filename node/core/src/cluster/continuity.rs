@@ -2,7 +2,7 @@
 //!
 //! A disk that was wiped, or replaced by an older copy, does not show what it has lost. Its node would treat writes
 //! that it has acknowledged as absent, and might vote against its own votes. The other members can tell: with each
-//! ping, a node reports its incarnation, its number of starts and its last durable log record (its [`Life`]). Its
+//! ping and each acknowledgement of a write, a node reports its incarnation, its number of starts and its last durable log record (its [`Life`]). Its
 //! peers store the greatest values that they hear. A node that starts compares its disk with what the peers remember.
 //! Until then the node is **unconfirmed**: it neither answers as a replica nor votes nor reports a life.
 //!
@@ -18,7 +18,7 @@
 //!   confirmed. Nodes report only what is durable, so a crash or a power failure does not look like a loss. Starts that
 //!   were not confirmed add to the disk, but what they add does not count ([`ContinuityState::unconfirmed`]).
 //! - **What follows from a loss.** The store begins a new era: it distrusts all keys until the data of enough other
-//!   replicas has been merged (`repair::recovery`). When the era is durable, the node takes an incarnation greater than
+//!   replicas has been merged (`repair::refill`). When the era is durable, the node takes an incarnation greater than
 //!   any that is remembered. It votes again once a cluster record names this incarnation (see [`crate::cluster::record`]).
 //! - **Disks that may only be unmounted.** A new incarnation would make their data count as an older copy. So the driver may declare
 //!   that an empty store is right only for a new member. If a member remembers the node, the check then ends without an incarnation.
@@ -31,21 +31,20 @@
 //! Each shard makes this check for itself, with the same shard of its peers. Both parts of a split inherit the document and the
 //! sequence of the log, so a disk from before a split is recognised too.
 //!
-//! **Limits.** A loss goes undetected if only members that do not answer remember the lost part. The same holds for a
-//! copy that lacks no more than the last [`SAVE_EVERY_MS`] of the node's life, because the peers may not have stored
-//! that part.
+//! **Limits.** A loss goes undetected if only members that do not answer remember the lost part. A peer that has restarted may have
+//! forgotten the last [`SAVE_EVERY_MS`] of the node's life.
 
-mod accepted_losses;
 mod document;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, NodeId, ShardId, VnodeIndex, WallTime};
+use quoit_ring::{ClusterRecord, NodeId, ShardId, WallTime};
 
-pub use accepted_losses::AcceptedLosses;
 pub use document::{CONTINUITY_FILE, ContinuityState, Life};
 
+use self::witnesses::Witnesses;
 use crate::messages::handshake::Twin;
 use crate::time::{Instant, Now};
 
@@ -117,6 +116,7 @@ pub(crate) struct Continuity {
     began: Instant,
     /// Greatest life that was heard of each peer.
     peers: BTreeMap<NodeId, Life>,
+    pub(crate) witnesses: Witnesses,
     /// When to save the document; `None` if it has not changed.
     save_at: Option<Instant>,
     /// `Some` while a save is in progress. `true` if that save makes the node's incarnation durable, and so confirms
@@ -178,6 +178,7 @@ impl Continuity {
             owners: None,
             near: BTreeSet::new(),
             began: now,
+            witnesses: Witnesses::default(),
             save_at: Some(now),
             saving: None,
             is_noted: false,
@@ -228,11 +229,8 @@ impl Continuity {
     }
 
     /// Follows a new record, or the record with which the node starts.
-    pub(crate) fn on_record(&mut self, record: &ClusterRecord, now: Instant) {
+    pub(crate) fn on_record(&mut self, record: &ClusterRecord) {
         self.is_declared_dead = record.is_dead(self.own);
-        if self.state.accepted_losses.follow(record, self.own) {
-            self.save_at = Some(now);
-        }
     }
 
     /// Whether a record names the last loss that this node knows of.
@@ -248,25 +246,6 @@ impl Continuity {
     /// Sets whether a connected member follows a later cluster record than this node.
     pub(crate) fn set_behind(&mut self, is_behind: bool) {
         self.is_behind = is_behind;
-    }
-
-    pub(crate) fn accepted_losses(&self) -> &AcceptedLosses {
-        &self.state.accepted_losses
-    }
-
-    /// An operator gives up what only dead owners had: for the move of one virtual node to this node, or for all such moves.
-    /// Returns their number.
-    pub(crate) fn accept_loss(
-        &mut self,
-        record: &ClusterRecord,
-        vnode: Option<VnodeIndex>,
-        now: Instant,
-    ) -> usize {
-        let count = self.state.accepted_losses.accept(record, self.own, vnode);
-        if count > 0 {
-            self.save_at = Some(now);
-        }
-        count
     }
 
     /// This node's incarnation; 0 if the node was never confirmed.
@@ -306,6 +285,7 @@ impl Continuity {
 
     /// Notes that the commit log is durable up to a record.
     pub(crate) fn on_durable(&mut self, sequence: u64) {
+        self.witnesses.has_news |= sequence > self.durable;
         self.durable = self.durable.max(sequence);
     }
 
@@ -327,7 +307,22 @@ impl Continuity {
             (Some(one), Some(other)) => Some(one.latest(other)),
             (one, other) => one.or(other),
         };
-        let Some(life) = life else { return false };
+        life.is_some_and(|life| self.on_life(from, life, now))
+    }
+
+    /// A peer has acknowledged a write, and has reported its life with it.
+    pub(crate) fn on_acknowledged(&mut self, from: NodeId, life: Option<Life>, now: Instant) {
+        self.witnesses.on_acknowledged(from, now);
+        // The rest of the core learns of another incarnation from the ping that announces it.
+        let is_known =
+            |life: &Life| self.life_of(from).is_some_and(|it| it.incarnation == life.incarnation);
+        if let Some(life) = life.filter(is_known) {
+            self.on_life(from, life, now);
+        }
+    }
+
+    /// Remembers a peer's life. Returns whether it has another incarnation than before.
+    fn on_life(&mut self, from: NodeId, life: Life, now: Instant) -> bool {
         let known = self.peers.get(&from).copied();
         let after = known.map_or(life, |known| known.latest(life));
         if known == Some(after) {
@@ -519,7 +514,7 @@ impl Continuity {
             self.stage == Stage::Asking && !self.has_listened_far && !self.near.is_empty();
         let listened_far = listens_far.then(|| self.began.plus_ms(FAR_LISTEN_MS));
         let save = self.save_at.filter(|_| self.saving.is_none());
-        [listened, listened_far, save].into_iter().flatten().min()
+        [listened, listened_far, save, self.witnesses.next_deadline()].into_iter().flatten().min()
     }
 }
 

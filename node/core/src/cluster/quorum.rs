@@ -323,6 +323,12 @@ impl Tally {
         self.quorum.count = self.quorum.count.min(least.max(more));
     }
 
+    /// Notes that a replica has refused, and requires one answer less.
+    pub fn do_without(&mut self, node: NodeId) {
+        self.refuse(node);
+        self.quorum.count = self.quorum.count.saturating_sub(1);
+    }
+
     /// Whether there are enough answers.
     pub fn is_reached(&self) -> bool {
         self.are_enough(&[Answer::Counted, Answer::Learning])

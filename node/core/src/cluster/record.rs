@@ -139,6 +139,8 @@ pub enum RecordEvent<O> {
     Change(O, ChangeResult),
     /// A change of the members has ended: the client that waits for it, and the result.
     MembersChange(O, ChangeResult),
+    /// The same for losses that a client has accepted without a look at them.
+    LossesAccepted(O, ChangeResult),
     /// A change of the access rules has ended: the client that waits for it, and the result.
     AccessChange(O, ChangeResult),
     /// A change of the schedule of backups has ended.

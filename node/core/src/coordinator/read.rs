@@ -397,6 +397,13 @@ impl ReadOperation {
                 _ => self.conclude(turn, floors),
             };
         }
+        if *refusal == Refusal::Unreadable
+            && self.is_rebuild()
+            && self.tally.is_waiting(node)
+            && turn.cluster.may_salvage(&self.stored_key)
+        {
+            return self.rebuild_without(node, turn, floors);
+        }
         self.is_other_record |= is_of_other_record(refusal, self.routing, turn);
         self.tally.refuse(node);
         if *refusal == Refusal::Unreadable

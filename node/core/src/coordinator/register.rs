@@ -126,6 +126,7 @@ pub(crate) struct RegisterOperation {
     /// Number of the attempt; 0 before the first one. The slots of its requests contain it.
     attempt: u8,
     attempt_began: Instant,
+    present: AttemptState,
     /// Version of the cluster record under which the attempt began.
     epoch: Epoch,
     /// Whether the table has a feed or an index in that version. Then every request needs the latest state and its value.
@@ -144,47 +145,52 @@ pub(crate) struct RegisterOperation {
     patience_ends: Option<Instant>,
     /// Whether that wait has not ended in this attempt.
     is_patient: bool,
-    /// When the other replicas are asked for promises, while only a majority was.
-    hedge_at: Option<Instant>,
-    /// When each replica was asked for its promise.
-    asked_at: SmallVec<[(NodeId, Instant); 3]>,
     /// Whether later messages to a replica may arrive before the state that was sent.
     may_be_overtaken: bool,
     /// Longest pause before the next attempt.
     pause_ms_max: u64,
+    /// The ballot of such an attempt that has succeeded.
+    settled: Option<Dot>,
+    /// Whether all replicas are asked for out-of-line values, and not this node's own one alone.
+    wants_values: bool,
+    /// Whether too many replicas have lost the key for plain writes to continue its list of changes.
+    is_list_lost: bool,
+    /// Time of the ballot of the first state that was sent; `None` if no attempt has sent one. A replica may still
+    /// accept it, whatever the others have answered.
+    first_sent: Option<HybridTime>,
+    /// When a replica has last required that.
+    interrupted_at: Instant,
+    /// Number of attempts in which any has.
+    interruptions: u8,
+    /// See [`SiblingSet::absent_under`], for the latest state.
+    absent_under: HybridTime,
+    /// The latest problem, for the error message.
+    trouble: Option<String>,
+}
+
+/// What holds for one ballot only. The states that came with earlier promises may have been replaced since.
+#[derive(Debug, Default)]
+struct AttemptState {
     /// The replicas that have promised, each with its floor and its state. The floor of a learner without all data is
     /// zero.
     promises: Vec<(NodeId, HybridTime, SiblingSet)>,
     /// The encoded state of the first promise. Abridged promises are restored from it.
     first_promised: Option<Bytes>,
     abridged: AbridgedAnswers,
+    /// When the other replicas are asked for promises, while only a majority was.
+    hedge_at: Option<Instant>,
+    /// When each replica was asked for its promise.
+    asked_at: SmallVec<[(NodeId, Instant); 3]>,
     /// What these replicas know about the calls of the round.
     recollections: Vec<(NodeId, Recollection)>,
-    /// Whether this attempt carries out no request, and only has the latest state decided.
-    is_settling: bool,
-    /// The ballot of such an attempt that has succeeded.
-    settled: Option<Dot>,
     /// Out-of-line values that came with the promises.
     values: Vec<OutOfLineValue>,
     /// The outbox of the state from which the outcomes follow.
     events: Vec<LaneEvent>,
-    /// Whether all replicas are asked for out-of-line values, and not this node's own one alone.
-    wants_values: bool,
     /// Replicas that have lost the key or a part of it.
     incomplete: Vec<NodeId>,
-    /// Whether too many replicas have lost the key for plain writes to continue its list of changes.
-    is_list_lost: bool,
-    /// What is reserved for this node once this attempt has succeeded.
-    reserving: Option<Reserved>,
-    /// Time of the ballot of the first state that was sent; `None` if no attempt has sent one. A replica may still
-    /// accept it, whatever the others have answered.
-    first_sent: Option<HybridTime>,
     /// Greatest time that a replica requires the next ballot to exceed.
     older: HybridTime,
-    /// When a replica has last required that.
-    interrupted_at: Instant,
-    /// Number of attempts in which any has.
-    interruptions: u8,
     /// Whether a replica follows another cluster record than this attempt.
     is_other_record: bool,
     /// Whether the connection to a replica was lost during this attempt.
@@ -193,10 +199,10 @@ pub(crate) struct RegisterOperation {
     may_meet_intent: bool,
     /// Whether a replica has refused it, perhaps because of an intent.
     has_met_intent: bool,
-    /// See [`SiblingSet::absent_under`], for the latest state.
-    absent_under: HybridTime,
-    /// The latest problem, for the error message.
-    trouble: Option<String>,
+    /// What is reserved for this node once this attempt has succeeded.
+    reserving: Option<Reserved>,
+    /// Whether this attempt carries out no request, and only has the latest state decided.
+    is_settling: bool,
 }
 
 /// What a round waits for.
@@ -276,6 +282,7 @@ impl RegisterOperation {
             requests: requests.into_iter().map(WaitingRequest::new).collect(),
             attempt: 0,
             attempt_began: turn.instant(),
+            present: AttemptState::default(),
             epoch: Epoch(0),
             is_tracked: false,
             ballot: Dot { time: HybridTime::ZERO, actor: Actor(0) },
@@ -285,30 +292,14 @@ impl RegisterOperation {
             wake_at: None,
             patience_ends: None,
             is_patient: true,
-            hedge_at: None,
-            asked_at: SmallVec::new(),
             may_be_overtaken: false,
             pause_ms_max: PAUSE_MS_FIRST,
-            promises: Vec::new(),
-            first_promised: None,
-            abridged: AbridgedAnswers::default(),
-            recollections: Vec::new(),
-            is_settling: false,
             settled: None,
-            values: Vec::new(),
-            events: Vec::new(),
             wants_values: false,
-            incomplete: Vec::new(),
             is_list_lost: false,
-            reserving: None,
             first_sent: None,
-            older: HybridTime::ZERO,
             interrupted_at: turn.instant(),
             interruptions: 0,
-            is_other_record: false,
-            has_lost_peer: false,
-            may_meet_intent: false,
-            has_met_intent: false,
             absent_under: HybridTime::ZERO,
             trouble: None,
         });
@@ -322,7 +313,7 @@ impl RegisterOperation {
         deadlines
             .chain(self.wake_at)
             .chain(self.patience_ends)
-            .chain(self.hedge_at)
+            .chain(self.present.hedge_at)
             .min()
             .unwrap_or_default()
     }
@@ -381,7 +372,7 @@ impl RegisterOperation {
         }
         let is_measured = self.step == Step::Promises && !turn.cluster.is_far(from);
         if is_measured
-            && let Some((_, asked)) = self.asked_at.iter().find(|(node, _)| *node == from)
+            && let Some((_, asked)) = self.present.asked_at.iter().find(|(node, _)| *node == from)
         {
             lent.hedge_delays.promises.on_answer(*asked, turn.instant());
         }
@@ -391,7 +382,7 @@ impl RegisterOperation {
             }
             (Step::Promises, ReplicaAnswer::Recalled(recalled)) => {
                 let Recalled { found, floor, recollection, .. } = *recalled;
-                self.recollections.push((from, recollection));
+                self.present.recollections.push((from, recollection));
                 self.on_promised(from, found, floor, turn, lent)
             }
             (Step::Acceptance, ReplicaAnswer::Merge(Ok(()))) => {
@@ -422,13 +413,14 @@ impl RegisterOperation {
         let is_promise = self.step == Step::Promises;
         match refusal {
             Refusal::Older(time) => {
-                self.interruptions += u8::from(self.older == HybridTime::ZERO);
-                (self.older, self.interrupted_at) = (self.older.max(*time), turn.instant());
+                self.interruptions += u8::from(self.present.older == HybridTime::ZERO);
+                (self.present.older, self.interrupted_at) =
+                    (self.present.older.max(*time), turn.instant());
                 self.limit_wait(turn);
             }
             // A replica with an older record may not know a new table.
             Refusal::WrongConfiguration | Refusal::UnknownTable => {
-                self.is_other_record = true;
+                self.present.is_other_record = true;
                 // A replica that lags would refuse the next attempt too.
                 if !turn.cluster.is_left_behind(node, self.tally.old_list(), turn.instant()) {
                     self.limit_wait(turn);
@@ -437,11 +429,11 @@ impl RegisterOperation {
             // An acceptance makes the key complete again. If it is refused for this reason, the replica lacks the data
             // of the whole virtual node, and gets the key with all others.
             Refusal::Unreadable if is_promise && !self.tally.is_learner(node) => {
-                self.incomplete.push(node);
+                self.present.incomplete.push(node);
             }
             // The next attempt asks for promises, because its requests have been sent.
-            Refusal::Unreadable if self.may_meet_intent => {
-                self.has_met_intent = true;
+            Refusal::Unreadable if self.present.may_meet_intent => {
+                self.present.has_met_intent = true;
                 self.limit_wait(turn);
             }
             _ => {}
@@ -463,10 +455,10 @@ impl RegisterOperation {
         if !self.is_asking() || !is_asked {
             return Progress::Continue;
         }
-        self.promises.retain(|(other, ..)| *other != node);
+        self.present.promises.retain(|(other, ..)| *other != node);
         self.tally.lose(node);
         self.trouble = Some(format!("the connection to {node} was lost"));
-        self.has_lost_peer = true;
+        self.present.has_lost_peer = true;
         self.limit_wait(turn);
         self.conclude(turn, lent)
     }
@@ -482,7 +474,7 @@ impl RegisterOperation {
         if self.requests.is_empty() {
             return Progress::Done;
         }
-        if self.hedge_at.take_if(|at| *at <= turn.instant()).is_some()
+        if self.present.hedge_at.take_if(|at| *at <= turn.instant()).is_some()
             && self.step == Step::Promises
         {
             self.ask_unasked(&[], turn);
@@ -517,7 +509,7 @@ impl RegisterOperation {
             return Progress::Continue;
         }
         self.trouble = Some("the cluster record has changed".to_owned());
-        self.is_other_record = true;
+        self.present.is_other_record = true;
         self.repeat(turn, lent)
     }
 

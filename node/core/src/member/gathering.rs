@@ -3,8 +3,10 @@
 use std::cmp::min_by_key;
 use std::collections::BTreeMap;
 
+use quoit_protocol::ClientResponse;
 use quoit_protocol::members::CopyingStatus;
-use quoit_protocol::{AcceptLoss, ClientResponse};
+use quoit_ring::VnodeIndex;
+use quoit_ring::layout::Loss;
 use quoit_ring::{ShardCount, ShardId};
 
 use super::status;
@@ -24,8 +26,10 @@ pub(crate) enum Question {
     /// For the members, and the progress of moves.
     Members,
     Status(StatusDetail),
-    /// To accept a loss, and for the status afterwards.
-    AcceptLoss(AcceptLoss),
+    /// For the losses in one virtual node, or in all.
+    Losses(Option<VnodeIndex>),
+    /// The same, and the member then accepts them.
+    LossesToAccept(Option<VnodeIndex>),
     /// To begin a pass of the scrub, and for the status afterwards.
     RunScrub,
 }
@@ -49,6 +53,7 @@ struct Gathering {
 pub(crate) enum Gathered {
     Answer(ClientRequestId, ClientResponse),
     Ask(ClientRequestId, Question),
+    Accept(ClientRequestId, Vec<Loss>),
 }
 
 impl Gatherings {
@@ -79,9 +84,12 @@ impl Gatherings {
             return None;
         }
         let Gathering { client, next, replies } = self.open.remove(&number)?;
-        Some(match next {
-            Some(question) => Gathered::Ask(client, question),
-            None => Gathered::Answer(client, combined(replies.into_iter().flatten().collect())),
+        Some(match (next, combined(replies.into_iter().flatten().collect())) {
+            (Some(Question::LossesToAccept(_)), ClientResponse::Losses(it)) => {
+                Gathered::Accept(client, it.losses)
+            }
+            (Some(Question::LossesToAccept(_)) | None, answer) => Gathered::Answer(client, answer),
+            (Some(question), _) => Gathered::Ask(client, question),
         })
     }
 }
@@ -102,6 +110,10 @@ fn combined(mut replies: Vec<ClientResponse>) -> ClientResponse {
             }
             (ClientResponse::Members(all), ClientResponse::Members(one)) => {
                 add_copying(&mut all.copying, &one.copying);
+            }
+            (ClientResponse::Losses(all), ClientResponse::Losses(one)) => {
+                all.losses.extend(one.losses);
+                all.is_repairing |= one.is_repairing;
             }
             (ClientResponse::Status(_), ClientResponse::Status(one)) => statuses.push(*one),
             (first, other) => unreachable!("one question was answered by {first:?} and {other:?}"),

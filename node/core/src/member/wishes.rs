@@ -34,7 +34,9 @@ pub(crate) fn changes(shards: &[Wishes], own: NodeId, epoch: Epoch) -> Vec<Chang
             Change::Depart(node) if *node == own => {
                 index == 0 && are_all(&|it| it.changes.0 == epoch && it.changes.1.contains(change))
             }
-            Change::Ready(..) => index == 0 && are_all(&|it| it.changes.1.contains(change)),
+            Change::Ready(..) | Change::EndLoss(_) => {
+                index == 0 && are_all(&|it| it.changes.1.contains(change))
+            }
             // The shards may see different peers as up, and would undo each other's choice.
             Change::Depart(_) | Change::Voters(_) | Change::Grow => index == 0,
             _ => true,
@@ -57,7 +59,7 @@ pub(crate) fn steps(shards: &[Wishes]) -> WantedSteps {
             TrackingStep::Swept { sweep, .. } => {
                 Some((*table, swept_by_all(all?, *table, *sweep)?))
             }
-            TrackingStep::Age(_) | TrackingStep::Interrupt => Some((*table, step.clone())),
+            TrackingStep::Age(_) => Some((*table, step.clone())),
         }));
         steps.holds.extend(shard.holds.iter().filter_map(|step| match step {
             HoldStep::Retire { checked, .. } => finished_in_all(all?, *checked),
@@ -140,8 +142,8 @@ mod tests {
     fn a_sweep_ends_when_all_shards_are_through_and_counts_from_the_earliest() {
         let first = stepping(vec![swept(7, 1)], Vec::new());
         let proposed = |other| steps(&[first.clone(), other]).tracking;
-        let interrupt = stepping(vec![TrackingStep::Interrupt], Vec::new());
-        assert_eq!(proposed(interrupt), [(TableId(1), TrackingStep::Interrupt)]);
+        let age = stepping(vec![TrackingStep::Age(WallTime(1))], Vec::new());
+        assert_eq!(proposed(age), [(TableId(1), TrackingStep::Age(WallTime(1)))]);
         let done = stepping(vec![swept(5, 2)], Vec::new());
         assert_eq!(proposed(Wishes { incarnation: None, ..done.clone() }), []);
         assert_eq!(proposed(done), [(TableId(1), swept(5, 3))]);

@@ -5,10 +5,8 @@
 //!    happens before that is durable.
 //! 2. **Fill.** Passes copy the data from the present owners, until a pass finds little that is new.
 //! 3. **Enter** a joint configuration: from now on, every write reaches this node too.
-//! 4. **Complete.** One more copy of the source's data, which begins and ends under the new configuration number. With
-//!    it, this node has every acknowledged write. If the source was declared dead, several other owners take its place.
-//!    With `register` tables, the data of all owners is needed that are not dead. If a dead owner keeps its seat, the
-//!    others then get what they lack of it.
+//! 4. **Complete.** The comparisons that [`Goal::TakeSeat`] needs, which begin and end under the new configuration number. With
+//!    them, this node has every acknowledged write.
 //! 5. **Trust.** The store trusts the virtual node.
 //! 6. **Take over.** The source lets this node coordinate writes, so that no write is under way at the source when the
 //!    source loses its seat.
@@ -20,7 +18,7 @@
 //! **A step of a rescaling** has no source either. The learner has its seat already, and may be a replica of other tables
 //! there. So it distrusts and copies the rescaled table alone, and only while it trusts all others.
 //!
-//! **The floor comes first**, as for a replica that is refilled (`repair::recovery`): a copy counts only if the source's
+//! **The floor comes first**, as for a replica that is refilled: a copy counts only if the source's
 //! floor was never higher than this node's. `repair::settle` raises it, which needs a clock that may promise the floor.
 //! So a node whose clock is behind never enters.
 //!
@@ -33,22 +31,19 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_ring::layout::Change;
+use quoit_ring::layout::{Change, RunningMove};
 use quoit_ring::{ClusterRecord, ConfigurationNumber, NodeId, Placement, TableId, VnodeIndex};
-use quoit_storage::store::{Distrust, PlacementSet};
+use quoit_storage::store::{PlacementSet, Scope};
 
 use self::progress::Progress;
-pub(super) use self::progress::{
-    COMPLETE_AGAIN_MS, ENTER_AGAIN_MS, JOINT_AFTER_START_MS_MAX, JOINT_MS_MAX,
-};
 use super::coordination::TAKE_OVER_MS;
-use super::version::Version;
-use super::waits::Wait;
-use crate::cluster::liveness::Liveness;
+use super::joint::Version;
+use crate::cluster::Cluster;
 use crate::event::{CoreTask, Effect, StorageRequest};
 use crate::messages::peer::{Refusal, TakeOver};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, Transfers};
-use crate::repair::recovery::Recovery;
+use crate::repair::completion::{Goal, Ledger, Next, Reason, Rule, Subject};
+use crate::repair::refill::Refill;
 use crate::shard::dots::Dots;
 use crate::shard::raised_floors::RaisedFloors;
 use crate::time::Instant;
@@ -58,9 +53,6 @@ use crate::turn::Turn;
 const FILL_WINDOWS: usize = 2;
 /// Maximum number of virtual nodes for which an owner to copy from is looked for at a time.
 const TRIES_MAX: usize = 64;
-/// Virtual nodes enter together only if their last passes have copied at most this number of bytes in all. A virtual
-/// node with more enters alone.
-const ENTER_BYTES_MAX: u64 = 16 << 20;
 /// Pause before the source is asked again, in milliseconds.
 const TAKE_OVER_AGAIN_MS: u64 = 20;
 /// Minimum free part of the disk, in thousandths. With less, nothing more is copied.
@@ -79,23 +71,29 @@ impl Learner {
     /// Continues these moves, and returns the joint configurations that are to begin or to end now.
     pub(super) fn advance(
         &mut self,
-        recovery: &mut Recovery,
+        refill: &mut Refill,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) -> Vec<Change> {
-        let Some(record) = turn.cluster.consensus.current_shared().cloned() else {
+        let Some(record) = turn.cluster.consensus.current() else { return Vec::new() };
+        self.follow(record, turn);
+        if self.moves.is_empty() {
             return Vec::new();
-        };
-        self.follow(&record, turn);
+        }
+        let rule = Rule::new(record, turn.own(), turn.instant());
         // After a loss, peers may still count what this node has acknowledged before, until they follow a record that
         // names its new incarnation.
         if turn.cluster.consensus.is_named() && !turn.cluster.is_relabelling {
-            self.complete(&record, recovery, transfers, turn, floors);
-            self.take_over(&record, recovery, transfers, turn);
-            self.fill(&record, recovery, transfers, turn, floors);
+            self.complete((record, &rule), refill, transfers, turn, floors);
+            self.take_over(record, refill, transfers, turn);
+            self.fill(record, refill, transfers, turn, floors);
         }
-        self.changes(&record, recovery, turn)
+        let may_enter = |it: &Progress| {
+            !it.is_trusting && it.may_enter(record, &rule, turn) && is_distrusted(it, refill)
+        };
+        let all = self.moves.values().map(|progress| (progress, &progress.joint));
+        self.version.changes(all, may_enter, Progress::may_finish, turn.instant())
     }
 
     /// Follows the moves in the record in force.
@@ -111,15 +109,12 @@ impl Learner {
             }
             let is_new = !before.contains_key(&it.vnode);
             let mut progress = before.remove(&it.vnode).unwrap_or_else(|| Progress::new(it, now));
-            let is_abandoned = progress.follow(it, now);
-            turn.observer.counters.abandoned_moves += u64::from(is_abandoned);
+            let is_abandoned = progress.follow(it, turn);
             if (is_new || is_abandoned) && !it.is_joint {
                 for table in learned_tables(record, it.only) {
                     begun.entry(table).or_default().insert(it.vnode);
                 }
             }
-            progress.is_loss_accepted =
-                turn.cluster.continuity.accepted_losses().has(record, it.vnode);
             self.moves.insert(it.vnode, progress);
         }
         // Only a round ends a promise, and none succeeds while too many owners are dead.
@@ -133,19 +128,15 @@ impl Learner {
     /// of a rescaled table.
     pub(super) fn to_distrust(
         &self,
-        recovery: &Recovery,
+        refill: &Refill,
         only: Option<Placement>,
     ) -> impl Iterator<Item = VnodeIndex> {
         let to_distrust = self.moves.values().filter(move |progress| {
-            let is_due = match only {
-                // A refill ends first.
-                Some(_) => recovery.distrust(progress.running.vnode).is_none(),
-                None => !is_distrusted(progress, recovery),
-            };
-            progress.running.only == only
-                && !progress.running.is_joint
-                && !progress.is_trusting
-                && is_due
+            let RunningMove { vnode, is_joint, .. } = progress.running;
+            // A refill that is ending may not know of the step.
+            let is_due = !refill.list().is_disowned(vnode, scope_of(only))
+                && (only.is_none() || !refill.is_trusting(vnode));
+            progress.running.only == only && !is_joint && !progress.is_trusting && is_due
         });
         to_distrust.map(|progress| progress.running.vnode)
     }
@@ -153,35 +144,39 @@ impl Learner {
     /// Copies the rest of the data in joint configurations, and then has the store trust it.
     fn complete(
         &mut self,
-        record: &ClusterRecord,
-        recovery: &mut Recovery,
+        (record, rule): (&ClusterRecord, &Rule<'_>),
+        refill: &mut Refill,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) {
         for progress in self.moves.values_mut().filter(|progress| progress.running.is_joint) {
-            let (vnode, configuration) = (progress.running.vnode, progress.running.configuration);
-            if progress.is_trusting || recovery.distrust(vnode).is_none() {
+            let vnode = progress.running.vnode;
+            if progress.is_trusting || refill.distrust(vnode).is_none() {
                 continue;
             }
             // The restart has forgotten the promises that this learner made in the joint configuration. The move is
             // given up, and begins again later.
             // After a loss, the other tables of a step's learner must be refilled first.
-            let has_lost = progress.running.only.is_some() && !is_distrusted(progress, recovery);
+            let has_lost = progress.running.only.is_some() && !is_distrusted(progress, refill);
             if has_lost || (progress.has_restarted && record.has_registers()) {
-                progress.give_up_at = turn.instant();
+                progress.joint.give_up_at = turn.instant();
                 continue;
             }
-            if progress.is_complete(record) {
+            let steps = progress.steps(record, rule, &refill.ledger, turn.cluster);
+            if steps.iter().all(|(_, next)| *next == Next::Done) {
                 progress.is_trusting = true;
-                recovery.expect_trust(vnode);
+                refill.expect_trust(vnode);
                 let request = StorageRequest::Trust { vnode, except: PlacementSet::EMPTY };
                 turn.outbox.ask_storage_for_core(CoreTask::Trust { vnode }, request);
-                continue;
-            }
-            for (id, purpose) in progress.to_complete(record, turn, floors) {
-                if !transfers.has(id) {
-                    transfers.begin(id, purpose, configuration, turn);
+            } else if progress.may_go_on(turn, floors) {
+                for step in steps {
+                    progress.joint.go_on(
+                        step,
+                        [Purpose::Complete, Purpose::Share],
+                        transfers,
+                        turn,
+                    );
                 }
             }
         }
@@ -202,7 +197,7 @@ impl Learner {
         if is_durable {
             forget_actor(vnode, dots);
             turn.observer.counters.copied_vnodes += 1;
-            progress.next_at = turn.instant();
+            progress.joint.next_at = turn.instant();
         } else {
             // The store has lost data meanwhile, perhaps of this copy.
             progress.on_loss(turn.instant());
@@ -214,7 +209,7 @@ impl Learner {
     fn take_over(
         &mut self,
         record: &ClusterRecord,
-        recovery: &Recovery,
+        refill: &Refill,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
     ) {
@@ -226,20 +221,20 @@ impl Learner {
             // writes.
             if progress.taken_over == Some(configuration)
                 || progress.is_trusting
-                || recovery.distrust(vnode).is_some()
+                || refill.distrust(vnode).is_some()
             {
                 continue;
             }
             let since = *progress.take_over_since.get_or_insert(now);
             let source = progress.living_source(record);
             let source = source.filter(|source| turn.cluster.liveness.is_connected(*source));
-            let is_late = now.ms_since(since) >= TAKE_OVER_MS || progress.give_up_at <= now;
+            let is_late = now.ms_since(since) >= TAKE_OVER_MS || progress.joint.give_up_at <= now;
             let Some(source) = source.filter(|_| !is_late) else {
                 // The source's writes that are under way may end as unknown.
                 progress.taken_over = Some(configuration);
                 continue;
             };
-            if progress.asked.is_none() && progress.next_at <= now {
+            if progress.asked.is_none() && progress.joint.next_at <= now {
                 asked.entry(source).or_default().push((vnode, configuration));
             }
         }
@@ -273,7 +268,7 @@ impl Learner {
             match result {
                 Ok(()) => progress.taken_over = Some(progress.running.configuration),
                 // The source still coordinates writes, or does not follow the joint configuration yet.
-                Err(_) => progress.next_at = now.plus_ms(TAKE_OVER_AGAIN_MS),
+                Err(_) => progress.joint.next_at = now.plus_ms(TAKE_OVER_AGAIN_MS),
             }
         }
         continues
@@ -283,7 +278,7 @@ impl Learner {
     fn fill(
         &mut self,
         record: &ClusterRecord,
-        recovery: &Recovery,
+        refill: &Refill,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
@@ -292,7 +287,7 @@ impl Learner {
             return;
         }
         let due = self.moves.values().filter(|progress| {
-            is_distrusted(progress, recovery)
+            is_distrusted(progress, refill)
                 && !progress.is_trusting
                 && !transfers.is_running(progress.running.vnode)
                 && progress.is_fill_due(record, turn, floors)
@@ -323,64 +318,10 @@ impl Learner {
         }
     }
 
-    /// The joint configurations that are to begin or to end now.
-    fn changes(
-        &mut self,
-        record: &ClusterRecord,
-        recovery: &Recovery,
-        turn: &Turn<'_>,
-    ) -> Vec<Change> {
-        let now = turn.instant();
-        let is_in_vain = |progress: &&Progress| {
-            progress.running.is_joint
-                && !progress.may_finish()
-                && (progress.needs_refilling_owner(record) || progress.give_up_at <= now)
-        };
-        let in_vain = self.moves.values().filter(is_in_vain);
-        let abandon: Vec<_> =
-            in_vain.map(|it| (it.running.vnode, it.running.configuration)).collect();
-        self.choose_version(record, recovery, turn);
-        self.version.changes(abandon)
-    }
-
-    /// Chooses which joint configurations begin and end in the next version.
-    fn choose_version(&mut self, record: &ClusterRecord, recovery: &Recovery, turn: &Turn<'_>) {
-        let may_enter = |progress: &Progress| {
-            let is_prepared = is_distrusted(progress, recovery) && !progress.is_trusting;
-            is_prepared && progress.may_enter(record, turn)
-        };
-        let Self { moves, version, .. } = self;
-        let of = |vnode: VnodeIndex, number: ConfigurationNumber| {
-            moves.get(&vnode).filter(|progress| progress.running.configuration == number)
-        };
-        version.retain(
-            |it, number| of(it.vnode, number).is_some_and(may_enter),
-            |vnode, number| of(vnode, number).is_some_and(Progress::may_finish),
-        );
-        let now = turn.instant();
-        if !version.is_due(now) {
-            return;
-        }
-        let finish = moves.values().filter(|progress| progress.may_finish());
-        let finish = finish.map(|it| (it.running.vnode, it.running.configuration));
-        let joint = moves.values().filter(|progress| progress.running.is_joint).count();
-        let mut bytes = 0;
-        let enter = moves.values().filter(|progress| may_enter(progress)).enumerate();
-        // Clients may wait for the end of a joint configuration, so the data that is left to copy in it is limited. The
-        // first virtual node enters in any case: otherwise a large one would never move.
-        let enter = enter.take_while(|(at, progress)| {
-            bytes += progress.bytes();
-            *at == 0 || bytes <= ENTER_BYTES_MAX
-        });
-        let enter = enter.map(|(_, it)| (it.running.planned(), it.running.configuration));
-        version.choose(finish, joint, enter, now);
-    }
-
     /// When to look at the moves again, unless an event gives a reason before: the next step of a move, or the next
     /// version.
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
-        let next = self.moves.values().map(|progress| progress.next_at);
-        next.chain(self.version.next_deadline()).filter(|at| *at > now).min()
+        self.version.next_deadline(self.moves.values().map(|progress| &progress.joint), now)
     }
 
     /// This node has lost data.
@@ -398,24 +339,53 @@ impl Learner {
     }
 
     /// Why moves to this node cannot go on, as far as the record and the connections show it.
-    pub(super) fn waits(&self, record: &ClusterRecord, liveness: &Liveness) -> BTreeSet<Wait> {
-        let mut waits = BTreeSet::new();
+    pub(super) fn waits(
+        &self,
+        record: &ClusterRecord,
+        rule: &Rule<'_>,
+        cluster: &Cluster,
+    ) -> BTreeSet<Reason> {
+        let (mut waits, untried) = (BTreeSet::new(), Ledger::default());
         for progress in self.moves.values() {
             if self.is_disk_full() && !progress.running.is_joint {
-                waits.insert(Wait::FreeDisk);
+                waits.insert(Reason::FreeDisk);
             }
-            if progress.needs_accepted_loss(record) {
-                let dead = record.layout().dead.iter().copied();
-                let mut owners = dead.filter(|node| record.has_seat(*node, progress.running.vnode));
-                let returned = owners.find(|node| liveness.is_connected(*node));
-                waits.insert(returned.map_or(Wait::AcceptedLoss, Wait::Returned));
-            } else {
-                let lacking = progress.lacking_owners(record, |node| liveness.is_up(node));
-                waits.extend(lacking.into_iter().map(Wait::Member));
+            for (placement, next) in progress.steps(record, rule, &untried, cluster) {
+                let mut owners = record.primaries(progress.running.vnode, placement);
+                waits.extend(match next {
+                    Next::Wait(reason) => Some(reason),
+                    // Moves that come first may still change that: they remove dead datacenters.
+                    Next::NeedsAcceptedLoss if progress.is_next(record) => {
+                        let is_back =
+                            |it: &NodeId| record.is_dead(*it) && cluster.liveness.is_connected(*it);
+                        Some(owners.find(is_back).map_or(Reason::AcceptedLoss, Reason::Returned))
+                    }
+                    _ => None,
+                });
             }
         }
         waits
     }
+
+    /// Asks the rule about the moves to this node, as far as no removal of a datacenter comes first.
+    pub(super) fn ask(
+        &self,
+        record: &ClusterRecord,
+        rule: &Rule<'_>,
+        cluster: &Cluster,
+        mut question: impl FnMut(Subject<'_>, Goal<'_>),
+    ) {
+        let closing = BTreeSet::from_iter(record.closings().map(|it| it.vnode));
+        let is_asked = |it: &&Progress| it.is_next(record) || !closing.contains(&it.running.vnode);
+        for progress in self.moves.values().filter(is_asked) {
+            progress.ask(record, rule, &Ledger::default(), cluster, &mut question);
+        }
+    }
+}
+
+/// The tables that a move distrusts if it concerns `only` one placement.
+pub(super) fn scope_of(only: Option<Placement>) -> Scope {
+    only.map_or(Scope::All, |it| Scope::Of(it.into()))
 }
 
 /// The tables that a move copies if it concerns `only` one placement: the rescaled table and its hidden tables. `None` stands for all.
@@ -426,16 +396,12 @@ fn learned_tables(record: &ClusterRecord, only: Option<Placement>) -> Vec<Option
 }
 
 /// Whether the store distrusts exactly what a move copies, and goes on to do so.
-fn is_distrusted(progress: &Progress, recovery: &Recovery) -> bool {
-    let vnode = progress.running.vnode;
-    match progress.running.only {
+fn is_distrusted(progress: &Progress, refill: &Refill) -> bool {
+    let RunningMove { vnode, only, .. } = progress.running;
+    refill.list().is_disowned(vnode, scope_of(only))
+        && refill.distrust(vnode) == Some(scope_of(only))
         // While the step had to wait for a move, nothing kept the placement distrusted.
-        Some(only) => {
-            recovery.distrust(vnode) == Some(Distrust::Of(only.into()))
-                && !recovery.is_trusting(vnode)
-        }
-        None => recovery.distrust(vnode) == Some(Distrust::All),
-    }
+        && (only.is_none() || !refill.is_trusting(vnode))
 }
 
 /// Replaces the actor of a virtual node of which this node was no owner for a while. It may have forgotten dots of that

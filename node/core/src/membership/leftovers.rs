@@ -4,9 +4,7 @@
 //!    seat is lost, so nothing about former ownerships is stored. It does not matter whether the store trusts the data:
 //!    after a recovery of the cluster, for example, a node distrusts data that no owner may have. The search begins
 //!    after all earlier writes, which a read does not wait for.
-//! 2. **Final exchange.** A present owner gets everything that it lacks. Usually that is nothing, and this is only a second
-//!    barrier against the loss of acknowledged writes. But a write in a sloppy table does not wait for the learner, so this
-//!    node may have one of its few copies. Such data goes to a majority of the owners.
+//! 2. **Final exchange.** Present owners get everything that they lack ([`Goal::HandOver`]). Usually that is nothing.
 //!    Only an owner that is trusted counts: one that is being refilled could accept what was deleted long ago.
 //! 3. **Keep.** The data stays for a while, so that snapshots of different nodes have all data together.
 //! 4. **Distrust**, durably. So no later record can make this node an owner that is trusted, but empty.
@@ -24,16 +22,15 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quoit_ring::{ClusterRecord, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{ClusterRecord, Epoch, HybridTime, Placement, VnodeIndex};
 use quoit_storage::layout::vnode_range;
-use quoit_storage::store::{Distrust, Range};
+use quoit_storage::store::{Range, Scope};
 
-use super::waits::Wait;
 use crate::cluster::Cluster;
-use crate::cluster::liveness::Liveness;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
 use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId, Transfers};
-use crate::repair::recovery::Recovery;
+use crate::repair::completion::{Goal, Ledger, Next, Reason, Rule, Subject};
+use crate::repair::refill::Refill;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::time::Instant;
 use crate::turn::Turn;
@@ -83,10 +80,8 @@ struct Look {
 struct Leftover {
     /// The placements of tables of which the present owners may lack something.
     to_send: BTreeSet<Placement>,
-    /// The owners that have everything of a placement which still needs others.
-    reached: BTreeSet<(Placement, NodeId)>,
-    /// Whether the running transfer completes its placement.
-    is_last: bool,
+    /// When the search last found keys. Earlier transfers may have missed them.
+    found_at: Instant,
     /// When the owners had everything.
     done_at: Option<Instant>,
     /// Earliest time of the next transfer.
@@ -96,26 +91,16 @@ struct Leftover {
 }
 
 impl Leftover {
-    /// The owners that can take the data of a placement next, and how many of them must still get it. Dead ones do not count.
-    fn receivers(
+    /// What is left to do for the tables of a placement.
+    fn next(
         &self,
-        record: &ClusterRecord,
-        vnode: VnodeIndex,
-        placement: Placement,
-    ) -> (Vec<NodeId>, usize) {
-        let living =
-            Vec::from_iter(record.primaries(vnode, placement).filter(|it| !record.is_dead(*it)));
-        let is_sloppy =
-            record.tables.iter().any(|it| it.options.sloppy && it.placement() == placement);
-        let wanted = if is_sloppy { record.replica_count(vnode, placement) / 2 + 1 } else { 1 };
-        let lacking = Vec::from_iter(
-            living.iter().copied().filter(|it| !self.reached.contains(&(placement, *it))),
-        );
-        match wanted.min(living.len()).saturating_sub(living.len() - lacking.len()) {
-            // Enough have it, because the owners have changed. One more exchange ends this.
-            0 => (living, 1),
-            missing => (lacking, missing),
-        }
+        (vnode, placement): (VnodeIndex, Placement),
+        rule: &Rule<'_>,
+        ledger: &Ledger,
+        cluster: &Cluster,
+    ) -> Next {
+        let is_up = &|peer| cluster.is_alive(peer);
+        rule.next(Subject { vnode, placement, ledger, is_up }, Goal::HandOver(self.found_at))
     }
 }
 
@@ -124,7 +109,7 @@ impl Leftovers {
     /// because their data is not needed any more.
     pub(super) fn advance(
         &mut self,
-        recovery: &Recovery,
+        refill: &Refill,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
         leftover_vnodes: &mut LeftoverVnodes,
@@ -133,7 +118,7 @@ impl Leftovers {
             return Vec::new();
         };
         let has_more_to_look = self.follow(&record, turn.cluster);
-        let is_distrusted = |vnode: &VnodeIndex| recovery.distrust(*vnode) == Some(Distrust::All);
+        let is_distrusted = |vnode: &VnodeIndex| refill.list().is_disowned(*vnode, Scope::All);
         // Distrusted data of a virtual node that is moving here is the learner's copy, which must not be given up.
         let is_copy = |vnode: &VnodeIndex| is_distrusted(vnode) && self.moving.contains(vnode);
         self.to_look.retain(|vnode| !is_copy(vnode));
@@ -147,7 +132,7 @@ impl Leftovers {
             self.barrier = Some(number);
         }
         self.look(transfers, turn);
-        self.send(&record, transfers, turn);
+        self.send(&record, &refill.ledger, transfers, turn);
         leftover_vnodes.unsent = self.unsent().collect();
         leftover_vnodes.is_searching = !self.to_look.is_empty() || !self.looks.is_empty();
         leftover_vnodes.has_any =
@@ -166,7 +151,7 @@ impl Leftovers {
         };
         let over = self.held.iter().filter(|(vnode, leftover)| is_over(**vnode, leftover));
         let over = over.map(|(vnode, _)| *vnode).filter(|vnode| !is_distrusted(vnode)).collect();
-        leftover_vnodes.to_delete = self.to_delete(recovery);
+        leftover_vnodes.to_delete = self.to_delete(refill);
         leftover_vnodes.to_delete.extend(turn.cluster.shard().foreign_vnodes(record.vnodes));
         over
     }
@@ -235,16 +220,17 @@ impl Leftovers {
     /// waits for.
     pub(super) fn waits(
         &self,
-        record: &ClusterRecord,
         is_awaited: impl Fn(VnodeIndex) -> bool,
-        liveness: &Liveness,
-    ) -> BTreeSet<Wait> {
+        rule: &Rule<'_>,
+        ledger: &Ledger,
+        cluster: &Cluster,
+    ) -> BTreeSet<Reason> {
         let mut waits = BTreeSet::new();
         for (&vnode, leftover) in self.held.iter().filter(|(vnode, _)| is_awaited(**vnode)) {
             for &placement in &leftover.to_send {
-                let (living, _) = leftover.receivers(record, vnode, placement);
-                if !living.iter().any(|owner| liveness.is_up(*owner)) {
-                    waits.extend(living.into_iter().map(Wait::Member));
+                if let Next::Wait(reason) = leftover.next((vnode, placement), rule, ledger, cluster)
+                {
+                    waits.insert(reason);
                 }
             }
         }
@@ -258,12 +244,11 @@ impl Leftovers {
 
     /// The virtual nodes whose keys the cleanup may delete: those without a seat and without a move to this node, which
     /// the store distrusts, and of which the present owners lack nothing.
-    fn to_delete(&self, recovery: &Recovery) -> BTreeSet<VnodeIndex> {
+    fn to_delete(&self, refill: &Refill) -> BTreeSet<VnodeIndex> {
         let is_free =
             |vnode: &VnodeIndex| !self.occupied.contains(vnode) && !self.moving.contains(vnode);
-        let distrusted = recovery.distrusted().filter(|(_, distrust)| *distrust == Distrust::All);
-        let free = distrusted.map(|(vnode, _)| vnode).filter(is_free);
-        free.filter(|vnode| self.is_sent(*vnode)).collect()
+        let free = refill.list().scopes().map(|(vnode, _)| vnode).filter(is_free);
+        free.filter(|it| refill.list().is_disowned(*it, Scope::All) && self.is_sent(*it)).collect()
     }
 
     /// Begins searches for keys, up to [`LOOKS_MAX`].
@@ -339,7 +324,9 @@ impl Leftovers {
         if look.from.is_none() {
             let searched = look.left.pop();
             if has_keys && !self.occupied.contains(&look.vnode) {
-                self.held.entry(look.vnode).or_default().to_send.extend(searched);
+                let leftover = self.held.entry(look.vnode).or_default();
+                leftover.to_send.extend(searched);
+                leftover.found_at = turn.instant();
             }
         }
         self.go_on(look, transfers, turn);
@@ -348,34 +335,38 @@ impl Leftovers {
     }
 
     /// Begins final exchanges, up to [`EXCHANGES_MAX`].
-    fn send(&mut self, record: &ClusterRecord, transfers: &mut Transfers, turn: &mut Turn<'_>) {
-        let (now, kinds) = (turn.instant(), record.placements());
+    fn send(
+        &mut self,
+        record: &ClusterRecord,
+        ledger: &Ledger,
+        transfers: &mut Transfers,
+        turn: &mut Turn<'_>,
+    ) {
+        let (cluster, now) = (turn.cluster, turn.instant());
+        if self.held.is_empty() {
+            return;
+        }
+        let rule = Rule::new(record, turn.own(), now);
         for (&vnode, leftover) in &mut self.held {
-            // Keys of dropped tables need not be sent, so they must not keep this node from giving up the virtual node.
-            leftover.to_send.retain(|placement| kinds.contains(placement));
-            if leftover.to_send.is_empty() {
+            let next = |it: &Placement| (*it, leftover.next((vnode, *it), &rule, ledger, cluster));
+            let steps =
+                Vec::from_iter(leftover.to_send.iter().map(next).filter(|it| it.1 != Next::Done));
+            leftover.to_send = steps.iter().map(|(placement, _)| *placement).collect();
+            if steps.is_empty() {
                 leftover.done_at.get_or_insert(now);
-                continue;
             }
-            // Tables whose owners are all dead must not delay the others.
-            let has_living_owner = |kind: &&Placement| {
-                record.primaries(vnode, **kind).any(|owner| !record.is_dead(owner))
-            };
-            let Some(&placement) = leftover.to_send.iter().find(has_living_owner) else {
-                continue;
-            };
-            let is_due = leftover.next_at <= now && !transfers.is_running(vnode);
-            if !is_due
-                || turn.cluster.is_relabelling
-                || transfers.count_for(Purpose::GiveUp) >= EXCHANGES_MAX
-            {
-                continue;
-            }
-            let (mut owners, missing) = leftover.receivers(record, vnode, placement);
-            owners.retain(|owner| turn.cluster.is_alive(*owner));
-            leftover.is_last = missing <= 1;
-            // Each failure moves on to the next owner, so one owner that refuses does not block the exchange.
-            if let Some(&peer) = owners.get(leftover.failures % owners.len().max(1)) {
+            let is_due = leftover.next_at <= now
+                && !transfers.is_running(vnode)
+                && ledger.is_open()
+                && !cluster.is_relabelling
+                && transfers.count_for(Purpose::GiveUp) < EXCHANGES_MAX;
+            // Tables whose owners are all away must not delay the others.
+            let push = steps.into_iter().find_map(|(placement, next)| match next {
+                // Each failure moves on to the next owner, so one owner that refuses does not block the exchange.
+                Next::Push(owners) => Some((placement, owners[leftover.failures % owners.len()])),
+                _ => None,
+            });
+            if let Some((placement, peer)) = push.filter(|_| is_due) {
                 let id = TransferId { vnode, placement, peer };
                 transfers.begin(id, Purpose::GiveUp, record.configuration(vnode), turn);
             }
@@ -384,19 +375,11 @@ impl Leftovers {
 
     /// A final exchange has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
-        let Some(leftover) = self.held.get_mut(&ended.id.vnode) else { return };
-        match &ended.result {
-            Ok(result) if result.is_scattered && result.is_trusted => {
-                leftover.reached.insert((ended.id.placement, ended.id.peer));
-                if leftover.is_last {
-                    leftover.to_send.remove(&ended.id.placement);
-                    leftover.reached.retain(|(placement, _)| *placement != ended.id.placement);
-                }
-            }
-            Ok(_) | Err(_) => {
-                leftover.failures += 1;
-                leftover.next_at = now.plus_ms(AGAIN_MS);
-            }
+        if !ended.result.as_ref().is_ok_and(|it| it.is_scattered && it.is_trusted)
+            && let Some(leftover) = self.held.get_mut(&ended.id.vnode)
+        {
+            leftover.failures += 1;
+            leftover.next_at = now.plus_ms(AGAIN_MS);
         }
     }
 

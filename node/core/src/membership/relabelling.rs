@@ -18,11 +18,11 @@ use quoit_ring::{ClusterRecord, Epoch, NodeId, Placement, TableId, VnodeIndex};
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::store::{self, LabelSearch, Mislabelled, Mutation, MutationOutcome, Saving};
 
-use super::waits::Wait;
 use crate::cluster::Cluster;
 use crate::event::{StorageAnswer, StorageRequest, Tag};
 use crate::repair::anti_entropy::transfer::Transfers;
-use crate::repair::recovery::Recovery;
+use crate::repair::completion::Reason;
+use crate::repair::refill::Refill;
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
@@ -75,7 +75,7 @@ impl Relabelling {
         &mut self,
         record: &ClusterRecord,
         cluster: &Cluster,
-        recovery: &Recovery,
+        refill: &Refill,
         now: Instant,
     ) -> bool {
         // Hidden tables change their placement together with their owner. A new one has no keys with other labels.
@@ -86,7 +86,7 @@ impl Relabelling {
         let tables = record.tables.iter().filter(|_| has_labels);
         self.labels = Arc::new(tables.map(|table| (table.id, table.placement())).collect());
         if has_changed {
-            self.on_loss(recovery);
+            self.on_loss(refill);
         }
         let pending = record.rescaling().filter(|it| it.pending.contains(&cluster.own()));
         if pending.map(|it| it.since) != self.stage.map(|(since, _)| since) {
@@ -99,9 +99,12 @@ impl Relabelling {
     }
 
     /// The store distrusts other virtual nodes than before, because it has lost data.
-    pub(super) fn on_loss(&mut self, recovery: &Recovery) {
-        if !self.labels.is_empty() && !recovery.has_only_lost_power() {
-            self.search(recovery.distrusted().map(|(vnode, _)| vnode));
+    pub(super) fn on_loss(&mut self, refill: &Refill) {
+        let (list, distrusted) = (refill.list(), refill.list().scopes().map(|(vnode, _)| vnode));
+        let mut lost = distrusted.filter(|vnode| !list.is_only_unsynced(*vnode, None)).peekable();
+        // A pass that is under way may have met keys before the loss.
+        if !self.labels.is_empty() && (lost.peek().is_some() || self.is_under_way()) {
+            self.search(lost);
         }
     }
 
@@ -121,7 +124,7 @@ impl Relabelling {
     /// Unless the disk `has_room`, no pass may begin: one that fills the disk would keep this node from giving data away.
     pub(super) fn advance(
         &mut self,
-        recovery: &Recovery,
+        refill: &Refill,
         has_room: bool,
         transfers: &mut Transfers,
         turn: &mut Turn<'_>,
@@ -139,7 +142,7 @@ impl Relabelling {
                     .leftover_beside_owners_ms
                     .min(turn.cluster.config.leftover_ms);
         let is_ready = match record.announced_placement() {
-            Some((present, _)) => has_room && !recovery.is_refilling(present) && !keeps_keys,
+            Some((present, _)) => has_room && !refill.is_refilling(present) && !keeps_keys,
             None => self.queue.is_empty() && self.hidden.is_empty(),
         };
         (is_ready && turn.cluster.consensus.is_named()).then_some(Change::Ready(turn.own(), since))
@@ -271,28 +274,28 @@ impl Relabelling {
     pub(super) fn waits(
         &self,
         record: &ClusterRecord,
-        recovery: &Recovery,
+        refill: &Refill,
         has_room: bool,
         cluster: &Cluster,
-    ) -> Vec<Wait> {
+    ) -> Vec<Reason> {
         let Some(rescaling) = record.rescaling() else { return Vec::new() };
         let is_away =
             |node: &NodeId| *node != cluster.own() && !cluster.liveness.is_connected(*node);
         let away = rescaling.pending.iter().copied().filter(is_away);
         // A plan takes dead members out of the record.
-        let mut waits: Vec<Wait> =
-            away.filter(|node| !record.is_dead(*node)).map(Wait::Member).collect();
+        let mut waits: Vec<Reason> =
+            away.filter(|node| !record.is_dead(*node)).map(Reason::Member).collect();
         if self.stage.is_none() {
             return waits;
         }
-        if record.announced_placement().is_some_and(|(present, _)| recovery.is_refilling(present)) {
-            waits.push(Wait::Refill(cluster.own()));
+        if record.announced_placement().is_some_and(|(present, _)| refill.is_refilling(present)) {
+            waits.push(Reason::Refill(cluster.own()));
         }
         if rescaling.announced.is_some() && !has_room {
-            waits.push(Wait::FreeDisk);
+            waits.push(Reason::FreeDisk);
         }
         let damage = (!self.hidden.is_empty()).then(|| "damaged blocks hide keys".to_owned());
-        waits.extend(self.failure.clone().or(damage).map(Wait::Relabelling));
+        waits.extend(self.failure.clone().or(damage).map(Reason::Relabelling));
         waits
     }
 }

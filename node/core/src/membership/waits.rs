@@ -1,17 +1,17 @@
 //! Why this node's part of a plan cannot go on, and what an operator can do about it.
 //!
 //! A reason either follows from the record and the connections, or shows in transfers that do not succeed
-//! ([`Setbacks`]). The texts contain no numbers of virtual nodes, so that `quoit status` shows a reason once for all nodes
-//! that have it.
+//! ([`Setbacks`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quoit_protocol::status::PLAN_WAITS;
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::HintKind;
 
 use crate::cluster::Cluster;
+use crate::repair::anti_entropy::Pulled;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose};
+use crate::repair::completion::Reason;
 use crate::repair::hints::Hints;
 use crate::time::Instant;
 
@@ -19,91 +19,8 @@ use crate::time::Instant;
 /// record changes every second, and floors have to be raised.
 const SETBACK_MS: u64 = 5_000;
 
-/// A reason why a plan cannot go on.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wait {
-    /// This node's disk has too little room for further copies.
-    FreeDisk,
-    /// Too few owners are alive to complete a copy.
-    AcceptedLoss,
-    /// The same, but this dead owner is connected again.
-    Returned(NodeId),
-    /// No majority of the voters is connected.
-    Voters,
-    /// This member is needed, and cannot be reached.
-    Member(NodeId),
-    /// This owner distrusts its data. It may be this node.
-    Refill(NodeId),
-    /// This owner has a higher floor, which this node cannot promise.
-    Floor(NodeId),
-    /// Transfers with this owner end, but some keys stay different.
-    Keys(NodeId),
-    /// Transfers with this owner fail, for this reason.
-    Transfers(NodeId, String),
-    /// This node is to leave, but has not handed over the writes that it holds for others.
-    HeldWrites,
-    /// This node cannot relabel the keys of a table whose N changes, for this reason.
-    Relabelling(String),
-}
-
-impl Wait {
-    /// The reason and its remedy, as text for operators. `own` is this node.
-    pub(super) fn text(&self, own: NodeId) -> String {
-        let accept = |node: NodeId| format!("`quoit repair accept-loss --node {node} --all`");
-        let rest = match self {
-            Self::FreeDisk => "for disk space: less than 10 % of this node's disk is free, so it copies and rewrites no \
-                               more data; free some space, or run `quoit cancel`"
-                .to_owned(),
-            Self::AcceptedLoss => format!(
-                "for an operator: too few replicas are left of virtual nodes that this node is to get from removed \
-                 members; run {} to give up what only they had",
-                accept(own)
-            ),
-            Self::Returned(node) => format!(
-                "for an operator: {node} was removed, but is running again, and may have the only copy of some data; \
-                 run `quoit cancel` to keep it, or {} to give this data up",
-                accept(own)
-            ),
-            Self::Voters => "for a majority of the voters, which this node cannot reach: start them; if their data is \
-                             lost for good, see `quoit recover --help`"
-                .to_owned(),
-            Self::Member(node) => format!(
-                "for {node}, which this node needs and cannot reach: start {node}, or check the network; if it never \
-                 comes back, run `quoit remove {node}`"
-            ),
-            Self::Refill(node) => format!(
-                "until {node} is refilled, which has lost data: start the replicas that are down; if they are lost for \
-                 good, run {}",
-                accept(*node)
-            ),
-            Self::Floor(node) => format!(
-                "until this node's clock has reached the time up to which {node} has removed deleted data: check the \
-                 clocks of both"
-            ),
-            Self::Keys(node) => format!(
-                "for keys that this node and {node} cannot make equal, because they are damaged or need a majority of \
-                 their replicas: start the replicas that are down, and see `quoit scrub status`; if replicas were \
-                 removed or a table has only one, run {} to go on with what is left of damaged keys",
-                accept(own)
-            ),
-            Self::Transfers(node, reason) => format!(
-                "for transfers between this node and {node}, which fail ({reason}): check the disks and the logs of \
-                 both, or run `quoit cancel`"
-            ),
-            Self::HeldWrites => "until this node has handed over the writes that it holds for others: start the members \
-                                 that are down, and see `quoit hints`"
-                .to_owned(),
-            Self::Relabelling(reason) => format!(
-                "until this node has rewritten the keys of a table whose N changes, which fails ({reason}): check its \
-                 disk, and see `quoit scrub status`"
-            ),
-        };
-        format!("{PLAN_WAITS} {rest}")
-    }
-}
-
 /// The reasons that concern a node which proposes moves or is to leave, whatever its moves are.
-pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints) -> Vec<Wait> {
+pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints) -> Vec<Reason> {
     let layout = record.layout();
     let own = cluster.config.node;
     let is_here = |node: &NodeId| *node == own || cluster.liveness.is_connected(*node);
@@ -113,15 +30,15 @@ pub(super) fn of_member(record: &ClusterRecord, cluster: &Cluster, hints: &Hints
     let mut waits = Vec::new();
     let voters = record.voters.iter().filter(|voter| is_here(voter)).count();
     if (has_moves || may_depart) && 2 * voters <= record.voters.len() {
-        waits.push(Wait::Voters);
+        waits.push(Reason::Voters);
     }
     if may_depart && hints.all_queues().iter().any(|(kind, _)| *kind == HintKind::StandIn) {
-        waits.push(Wait::HeldWrites);
+        waits.push(Reason::HeldWrites);
     }
     // A voter goes on to vote until enough others are up.
     if may_depart && layout.moves.is_empty() && record.voters.contains(&own) {
         let staying = record.members.iter().map(|it| it.id).filter(|it| !layout.is_leaving(*it));
-        waits.extend(staying.filter(|node| !is_here(node)).map(Wait::Member));
+        waits.extend(staying.filter(|node| !is_here(node)).map(Reason::Member));
     }
     waits
 }
@@ -133,7 +50,9 @@ pub(super) struct Setbacks(BTreeMap<(VnodeIndex, Placement, NodeId), Setback>);
 #[derive(Debug)]
 struct Setback {
     /// The result of the last attempt.
-    wait: Wait,
+    wait: Reason,
+    /// Whether a transfer with another peer would do.
+    is_any_enough: bool,
     /// The ends of the first attempt and of the last one.
     first: Instant,
     last: Instant,
@@ -143,15 +62,16 @@ impl Setbacks {
     /// A transfer has ended.
     pub(super) fn on_ended(&mut self, ended: &Ended, now: Instant) {
         let (vnode, placement, peer) = (ended.id.vnode, ended.id.placement, ended.id.peer);
+        // Any owner can fill a learner, and take the data of a former owner.
+        let is_any_enough = matches!(ended.purpose, Purpose::Fill | Purpose::GiveUp);
         let Some(wait) = reason_of(ended) else {
-            // Any owner can fill a learner, and take the data of a former owner.
-            let is_any_enough = matches!(ended.purpose, Purpose::Fill | Purpose::GiveUp);
-            return self.0.retain(|it, _| {
-                (it.0, it.1) != (vnode, placement) || (it.2 != peer && !is_any_enough)
+            return self.0.retain(|it, setback| {
+                let is_replaced = is_any_enough && setback.is_any_enough;
+                (it.0, it.1) != (vnode, placement) || (it.2 != peer && !is_replaced)
             });
         };
         let first = self.0.get(&(vnode, placement, peer)).map_or(now, |it| it.first);
-        self.0.insert((vnode, placement, peer), Setback { wait, first, last: now });
+        self.0.insert((vnode, placement, peer), Setback { wait, is_any_enough, first, last: now });
     }
 
     /// Forgets the transfers that are not needed any more. `unsent` are the virtual nodes of which the present owners may
@@ -181,12 +101,12 @@ impl Setbacks {
         &self,
         is_awaited: impl Fn(VnodeIndex) -> bool,
         cluster: &Cluster,
-    ) -> Vec<Wait> {
+    ) -> Vec<Reason> {
         let mut by_peer: BTreeMap<NodeId, &Setback> = BTreeMap::new();
         for (&(vnode, _, peer), setback) in &self.0 {
             // A refill takes long, and a joint configuration that has met one is not repeated for a while.
             let has_lasted = setback.last.ms_since(setback.first) >= SETBACK_MS
-                || matches!(setback.wait, Wait::Refill(_));
+                || matches!(setback.wait, Reason::Refill(_));
             if has_lasted && is_awaited(vnode) && cluster.liveness.is_connected(peer) {
                 let latest = by_peer.entry(peer).or_insert(setback);
                 if latest.last < setback.last {
@@ -199,24 +119,25 @@ impl Setbacks {
 }
 
 /// Why a transfer has not done what it was begun for; `None` if it has.
-fn reason_of(ended: &Ended) -> Option<Wait> {
+fn reason_of(ended: &Ended) -> Option<Reason> {
     let peer = ended.id.peer;
     let result = match &ended.result {
         Ok(result) => result,
-        Err(failure) if failure.is_of_refill() => return Some(Wait::Refill(peer)),
-        Err(failure) => return Some(Wait::Transfers(peer, failure.to_string())),
+        Err(failure) if failure.is_of_refill() => return Some(Reason::Refill(peer)),
+        Err(failure) => return Some(Reason::Transfers(peer, failure.to_string())),
     };
+    let is_gathered = result.pulled == Pulled::All;
     let (is_equal, needs_floor) = match ended.purpose {
-        Purpose::Fill | Purpose::Complete => (result.is_gathered, true),
+        Purpose::Fill | Purpose::Complete => (is_gathered, true),
         Purpose::Share | Purpose::GiveUp => (result.is_scattered, false),
-        Purpose::Close => (result.is_gathered && result.is_scattered, false),
+        Purpose::Close | Purpose::Exchange => (is_gathered && result.is_scattered, false),
     };
     if !result.is_trusted {
-        Some(Wait::Refill(peer))
+        Some(Reason::Refill(peer))
     } else if !is_equal {
-        Some(Wait::Keys(peer))
+        Some(Reason::Keys(peer))
     } else {
-        result.catches_up_to.filter(|_| needs_floor).map(|_| Wait::Floor(peer))
+        result.catches_up_to.filter(|_| needs_floor).map(|_| Reason::Floor(peer))
     }
 }
 
@@ -237,19 +158,21 @@ mod tests {
             purpose: Purpose::Fill,
             configuration: bench.record().configuration(VnodeIndex(0)),
             result,
-            bytes: 0,
+            transferred: Default::default(),
+            began: Instant(0),
+            since: HybridTime::ZERO,
         };
         let waits = |setbacks: &Setbacks| setbacks.waits(|_| true, &bench.cluster);
         for (result, wait) in [
-            (Ok(JobResult { is_gathered: false, ..WHOLE }), Wait::Keys(peer)),
-            (Ok(JobResult { catches_up_to: Some(HybridTime(9)), ..WHOLE }), Wait::Floor(peer)),
+            (Ok(JobResult { pulled: Pulled::Part, ..WHOLE }), Reason::Keys(peer)),
+            (Ok(JobResult { catches_up_to: Some(HybridTime(9)), ..WHOLE }), Reason::Floor(peer)),
             (
                 Err(Refusal::Storage("full".to_owned()).into()),
-                Wait::Transfers(peer, "full".to_owned()),
+                Reason::Transfers(peer, "full".to_owned()),
             ),
             (
                 Err(Refusal::Overloaded.into()),
-                Wait::Transfers(peer, "it is overloaded, or its disk hangs".to_owned()),
+                Reason::Transfers(peer, "it is overloaded, or its disk hangs".to_owned()),
             ),
         ] {
             let mut setbacks = Setbacks::default();
@@ -263,7 +186,7 @@ mod tests {
         }
         let mut setbacks = Setbacks::default();
         setbacks.on_ended(&ended(Err(Refusal::Recovering.into())), Instant(0));
-        assert_eq!(waits(&setbacks), [Wait::Refill(peer)]);
+        assert_eq!(waits(&setbacks), [Reason::Refill(peer)]);
         setbacks.follow(&record(1, Vec::new()), OWN, &BTreeSet::new());
         assert_eq!(waits(&setbacks), [], "the move was cancelled");
     }

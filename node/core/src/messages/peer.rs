@@ -239,6 +239,10 @@ pub struct MergeAnswer {
     pub time: HybridTime,
     /// `Ok`: the set is durable on the replica. Otherwise the reason why it may not be.
     pub merged: Result<(), Refusal>,
+    /// The replica's life, which includes this write. So the coordinator recognises any older copy of its disk. Members of the previous
+    /// release are not told.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<Life>,
 }
 
 /// The answer to [`PeerPage`] and [`PeerPageDescending`].

@@ -149,7 +149,9 @@ impl NodeCore {
                 let question = Question::Status(StatusDetail::Activity);
                 self.ask_all_shards(client, question, now, effects);
             }
-            ClientRequest::AcceptLoss(_) if self.cluster.continuity.is_declared_dead() => {
+            ClientRequest::AcceptLoss(_) | ClientRequest::AskLosses(_)
+                if self.cluster.continuity.is_declared_dead() =>
+            {
                 // If its removal is cancelled, the other replicas may still refill it.
                 let reason = "this node was removed and serves nobody, so it accepts no loss: see `quoit status` \
                               for the nodes that wait for that, or keep this one with `quoit cancel`";
@@ -157,7 +159,10 @@ impl NodeCore {
                 turn!(self, now, effects).refuse(origin, failure);
             }
             ClientRequest::AcceptLoss(accept) => {
-                self.ask_all_shards(client, Question::AcceptLoss(accept), now, effects)
+                self.ask_all_shards(client, Question::LossesToAccept(accept.vnode), now, effects)
+            }
+            ClientRequest::AskLosses(asked) => {
+                self.ask_all_shards(client, Question::Losses(asked.vnode), now, effects)
             }
             ClientRequest::AskSnapshots(asked) => {
                 let action = SnapshotQuestion::Action(asked.action);

@@ -1,8 +1,9 @@
-//! Loss of data on this node: connects [`crate::cluster::continuity`], which detects a loss, with [`crate::repair::recovery`],
+//! Loss of data on this node: connects [`crate::cluster::continuity`], which detects a loss, with [`crate::repair::refill`],
 //! which refills the virtual nodes, and reports both to the store, the cluster record and the operators.
 
 use quoit_ring::{Member, NodeId, VnodeIndex};
-use quoit_storage::store::Distrust;
+use quoit_storage::store::DistrustList;
+use quoit_storage::stored::Era;
 
 use super::{NodeCore, turn};
 use crate::cluster::continuity::{CONTINUITY_FILE, Continuity, Life, Step};
@@ -21,6 +22,16 @@ impl NodeCore {
     /// asks for [`Effect::AwaitDisks`], and is not refilled. Call this before the first event.
     pub fn expect_to_be_new(&mut self) {
         self.cluster.continuity.must_be_new = true;
+    }
+
+    /// Does what the deadline of [`Continuity`] has asked for.
+    pub(super) fn on_continuity_due(&mut self, now: Now, effects: &mut Effects) {
+        for peer in self.cluster.continuity.witnesses.take_due(now.instant) {
+            if self.cluster.liveness.is_connected(peer) {
+                self.send_ping(peer, now, effects);
+            }
+        }
+        self.advance_continuity(now, effects);
     }
 
     /// Executes all steps that [`crate::cluster::continuity::Continuity`] has to make now.
@@ -66,11 +77,11 @@ impl NodeCore {
     /// incarnation and its vote. Only the virtual nodes concerned are refilled.
     pub(super) fn on_part_lost(
         &mut self,
-        mut distrusted: Vec<(VnodeIndex, Distrust)>,
+        mut distrusted: DistrustList,
         now: Now,
         effects: &mut Effects,
     ) {
-        distrusted.retain(|(vnode, _)| self.cluster.has(*vnode));
+        distrusted.retain(|vnode| self.cluster.has(vnode));
         effects.push(Effect::Note(format!(
             "a part of the tables was damaged, and was removed: this replica does not count in {} virtual \
              nodes until they are refilled from the others; tables with N = 1 refuse only the keys that may \
@@ -80,7 +91,7 @@ impl NodeCore {
         self.forget_lost_data(now);
         self.wake_membership(now);
         self.shard.anti_entropy.removal.take_if(|it| it.is_agreed);
-        self.shard.recovery.begin(distrusted.into_iter());
+        self.shard.refill.begin(distrusted);
         self.check_labels_of_lost();
         self.follow_owners();
         turn!(self, now, effects)
@@ -96,8 +107,7 @@ impl NodeCore {
         // The lost data may include dots of the present actors, and an actor must not create a dot after that.
         self.shard.dots.actors.clear();
         self.shard.settling.on_own_loss();
-        // The operator has not known of this loss.
-        self.shard.waiting_losses.clear();
+        self.shard.refill.ledger.void_all();
         self.wake_sweeps(now);
         self.shard.membership.on_loss(now.instant);
     }
@@ -118,18 +128,18 @@ impl NodeCore {
 
     pub(super) fn on_era_begun(
         &mut self,
-        result: &Result<(), String>,
+        result: &Result<Era, String>,
         now: Now,
         effects: &mut Effects,
     ) {
-        if let Err(reason) = result {
-            self.shard.storage_problem = Some(reason.clone());
-        } else {
-            let all = self.cluster.vnodes().map(|vnode| (vnode, Distrust::All));
-            self.shard.recovery.begin(all);
-            self.check_labels_of_lost();
+        match result {
+            Ok(era) => {
+                self.shard.refill.lose(&Vec::from_iter(self.cluster.vnodes()), *era);
+                self.check_labels_of_lost();
+            }
+            Err(reason) => self.shard.storage_problem = Some(reason.clone()),
         }
-        self.cluster.continuity.on_era_begun(result, now.instant);
+        self.cluster.continuity.on_era_begun(&result.clone().map(drop), now.instant);
         self.advance_continuity(now, effects);
     }
 
@@ -146,7 +156,7 @@ impl NodeCore {
         }
         if self.cluster.continuity.on_saved(result, now.instant) {
             self.update_vote_right(now, effects);
-            self.shard.recovery.judge_all();
+            self.shard.refill.judge_all();
             // The peers must learn the node's incarnation before any other message reaches them.
             self.send_pings(now, effects);
         }
@@ -182,7 +192,7 @@ impl NodeCore {
         self.follow_labels(now);
         // Data that this node keeps for a former owner goes to the present owners.
         self.shard.handoff.wake_at(now.instant);
-        self.shard.recovery.judge_all();
+        self.shard.refill.judge_all();
         self.wake_membership(now);
         self.wake_sweeps(now);
         self.advance_continuity(now, effects);
@@ -191,28 +201,22 @@ impl NodeCore {
     /// Reports the owners of the virtual nodes to the refill and to the check for a loss. Call this whenever another record is in force.
     pub(super) fn follow_owners(&mut self) {
         if let Some(record) = self.cluster.consensus.current() {
-            self.shard.recovery.on_owners(record, self.cluster.config.node);
-            if self.cluster.continuity.is_named_by(record, self.shard()) {
-                self.shard.recovery.on_tables_known(record);
-            }
-            // Any time in the past will do: what has changed is saved at once.
-            self.cluster.continuity.on_record(record, self.cluster.process.started);
+            let is_named = self.cluster.continuity.is_named_by(record, self.shard());
+            self.shard.refill.on_record(record, self.cluster.config.node, is_named);
+            self.cluster.continuity.on_record(record);
             self.await_living_owners();
         }
     }
 
     /// Makes the store trust the virtual nodes that have merged the data of enough other replicas.
     pub(super) fn trust_refilled_vnodes(&mut self, now: Now, effects: &mut Effects) {
-        self.shard.recovery.on_record(self.cluster.consensus.is_named(), now.instant);
+        self.shard.refill.ledger.set_named(self.cluster.consensus.is_named(), now.instant);
         // Every event comes here.
-        if self.shard.recovery.is_idle() {
+        if self.shard.refill.is_idle() {
             return;
         }
         self.propose_marks(now, effects);
-        let own = self.cluster.config.node;
-        let record = self.cluster.consensus.current();
-        let due =
-            self.shard.recovery.due(record, own, now.instant, |peer| self.cluster.is_alive(peer));
+        let due = self.shard.refill.due(&self.cluster, now.instant);
         let mut turn = turn!(self, now, effects);
         for (vnode, except) in due {
             let request = StorageRequest::Trust { vnode, except };
@@ -231,11 +235,11 @@ impl NodeCore {
             Ok(()) => self.shard.settling.collect_vnode(vnode, now.instant),
             Err(reason) => self.shard.storage_problem = Some(reason.clone()),
         }
-        let was_under_way = self.shard.recovery.is_under_way();
-        self.shard.recovery.on_trusted(vnode, result.is_ok());
+        let was_under_way = self.shard.refill.is_under_way();
+        self.shard.refill.on_trusted(vnode, result.is_ok());
         let mut turn = turn!(self, now, effects);
         self.shard.membership.on_trusted(vnode, result.is_ok(), &mut turn, &mut self.shard.dots);
-        if was_under_way && !self.shard.recovery.is_under_way() {
+        if was_under_way && !self.shard.refill.is_under_way() {
             effects.push(Effect::Note(
                 "this node is refilled, and counts as a replica again".to_owned(),
             ));
@@ -245,7 +249,7 @@ impl NodeCore {
     /// The store has answered the request to distrust virtual nodes of which this node is no owner.
     pub(super) fn on_distrusted(
         &mut self,
-        result: &Result<(), String>,
+        result: &Result<Era, String>,
         now: Now,
         effects: &mut Effects,
     ) {
@@ -254,40 +258,20 @@ impl NodeCore {
         }
         let turn = turn!(self, now, effects);
         self.shard.membership.on_distrusted(
-            result.is_ok(),
-            &mut self.shard.recovery,
+            result.as_ref().ok().copied(),
+            &mut self.shard.refill,
             &turn,
             &mut self.shard.dots,
         );
     }
 
-    /// Trusts a virtual node, or all, as they are. An operator asks for this if no other replica has the lost data.
-    pub(super) fn accept_loss(
-        &mut self,
-        vnode: Option<VnodeIndex>,
-        now: Now,
-        effects: &mut Effects,
-    ) {
-        let mut count = self.accept_own_loss(vnode, now, effects);
-        if let Some(record) = self.cluster.consensus.current() {
-            count += self.cluster.continuity.accept_loss(record, vnode, now.instant);
-        }
-        self.advance_continuity(now, effects);
-        self.wake_membership(now);
-        effects.push(Effect::Note(format!(
-            "a client has accepted the loss of data in {count} virtual nodes: this replica counts there \
-             again, with the data that it has"
-        )));
-        self.trust_refilled_vnodes(now, effects);
-    }
-
     /// Asks the store how far the commit log is durable. Pings report this to the peers, which remember it. Also starts
     /// the exchanges of a refill if regular exchanges are switched off.
     pub(super) fn ask_durable_sequence(&mut self, now: Now, effects: &mut Effects) {
-        self.shard.recovery.judge_all();
+        self.shard.refill.judge_all();
         let are_exchanges_off = self.cluster.config.repair_interval_ms == 0;
         if are_exchanges_off
-            && self.shard.recovery.is_under_way()
+            && self.shard.refill.is_under_way()
             && self.shard.refill_at <= now.instant
         {
             self.shard.refill_at = now.instant.plus_ms(REFILL_EVERY_MS);
@@ -299,8 +283,8 @@ impl NodeCore {
         }
     }
 
-    pub(super) fn on_durable(&mut self, sequence: u64) {
-        self.cluster.process.durable_asked = false;
+    /// Sets how far the commit log is durable. Call this before answers of the store are handled: acknowledgements tell it to the peers.
+    pub fn note_durable(&mut self, sequence: u64) {
         self.cluster.continuity.on_durable(sequence);
     }
 
@@ -361,7 +345,7 @@ impl NodeCore {
         let count = |vnodes: usize| u32::try_from(vnodes).unwrap_or(u32::MAX);
         let Some(record) = self.cluster.consensus.current() else {
             let vnodes = count(self.cluster.vnodes().count());
-            return (vnodes, count(self.shard.recovery.distrusted().count()));
+            return (vnodes, count(self.shard.refill.list().len()));
         };
         let own = self.cluster.config.node;
         let mut kinds = record.placements();
@@ -371,6 +355,6 @@ impl NodeCore {
         let is_held =
             |vnode: &VnodeIndex| kinds.iter().any(|it| record.is_primary(own, *vnode, *it));
         let held = self.cluster.vnodes().filter(is_held).count();
-        (count(held), count(self.shard.recovery.lost().filter(is_held).count()))
+        (count(held), count(self.shard.refill.lost().filter(is_held).count()))
     }
 }

@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_ring::{Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::vnodes_of;
 
@@ -16,6 +16,7 @@ use super::{NodeCore, turn};
 use crate::admission::held_key_of;
 use crate::event::Effects;
 use crate::repair::anti_entropy::{Removal, Wanted};
+use crate::repair::completion::{Goal, Next, Rule, Subject};
 use crate::repair::scrub::damaged::is_replica_of;
 use crate::time::Now;
 use crate::turn::rebuilds::Rebuild;
@@ -46,14 +47,14 @@ impl NodeCore {
         self.shard.scrub.damaged.add(keys, now.instant);
     }
 
-    /// Has the store verify a key that it has refused, if only this node has the key. So an operator can see its damage, and accept its
-    /// loss, before the scrub finds it.
-    pub(super) fn verify_if_alone(&mut self, rebuild: &Rebuild, now: Now, effects: &mut Effects) {
+    /// Has the store verify a key that it has refused. So an operator can see its damage, and accept its loss, before the scrub finds it.
+    pub(super) fn verify_refused(&mut self, rebuild: &Rebuild, now: Now, effects: &mut Effects) {
         let (routing, own) = (rebuild.routing, self.cluster.own());
         let is_alone = (self.cluster.consensus.current())
             .is_some_and(|it| it.primaries(routing.vnode, routing.placement).eq([own]));
+        // During a refill, most keys are refused.
         if rebuild.node == own
-            && is_alone
+            && (is_alone || self.shard.refill.distrust(routing.vnode).is_none())
             && let Ok(key) = held_key_of(routing, &rebuild.key, &self.cluster)
         {
             let mut turn = turn!(self, now, effects);
@@ -77,8 +78,15 @@ impl NodeCore {
                 is_agreed: false,
                 pauses: 0,
             });
-        removal.is_agreed =
-            removal.vnodes.iter().all(|vnode| self.is_replaceable(*vnode, removal.since));
+        let rule = Rule::new(record, self.cluster.own(), now.instant);
+        // While owners change, this node may have data that its future owner lacks.
+        let is_moving = |vnode: &VnodeIndex| {
+            record.is_joint(*vnode) || self.shard.leftover_vnodes.unsent.contains(vnode)
+        };
+        removal.is_agreed = !removal.vnodes.iter().any(|it| self.cluster.has(*it) && is_moving(it))
+            && self
+                .ask_blocks(&removal, &rule, |it, goal| rule.next(it, goal) == Next::Done)
+                .all(|done| done);
         if !removal.is_agreed && removal.compare_at <= now.instant && removal.since <= time {
             removal.compare_at = now.instant.plus_ms(COMPARE_EVERY_MS);
             self.shard.anti_entropy.run(Wanted::default(), now.instant);
@@ -89,7 +97,7 @@ impl NodeCore {
     /// Compares again if a peer waits for this replica's refill in these virtual nodes. The first comparison may have met the peer's
     /// damage. The next one skips the leaves that other replicas have refilled since.
     pub(super) fn hasten_refill(&mut self, awaited: &[VnodeIndex], placement: Placement, now: Now) {
-        let mut distrust = awaited.iter().filter_map(|vnode| self.shard.recovery.distrust(*vnode));
+        let mut distrust = awaited.iter().filter_map(|vnode| self.shard.refill.distrust(*vnode));
         // Two replicas that both announce would otherwise start each other's comparisons without a pause.
         let announces = self.shard.anti_entropy.removal.as_ref().is_some_and(|it| !it.is_agreed);
         if !announces && distrust.any(|it| it.concerns(placement)) {
@@ -97,26 +105,25 @@ impl NodeCore {
         }
     }
 
-    /// Whether all other replicas of a virtual node are up, and have been compared with this one since this time. Only
-    /// comparisons with replicas that have lost nothing themselves are remembered.
-    fn is_replaceable(&self, vnode: VnodeIndex, since: HybridTime) -> bool {
-        let Some(record) = self.cluster.consensus.current() else { return false };
-        if !self.cluster.has(vnode) {
-            return true;
-        }
-        // While owners change, this node may have data that its future owner lacks.
-        if record.is_joint(vnode) || self.shard.leftover_vnodes.unsent.contains(&vnode) {
-            return false;
-        }
-        let own = self.cluster.config.node;
-        record.placements().into_iter().filter(|it| record.is_primary(own, vnode, *it)).all(
-            |placement| {
-                let compared = self.compared(vnode, placement);
-                let is_compared =
-                    |peer: NodeId| compared.iter().any(|(node, at)| *node == peer && *at >= since);
-                let mut others = record.primaries(vnode, placement).filter(|node| *node != own);
-                others.all(|peer| self.cluster.liveness.is_up(peer) && is_compared(peer))
-            },
-        )
+    /// Asks the rule about each copy of this node that has keys in the blocks of a removal.
+    pub(super) fn ask_blocks<T>(
+        &self,
+        removal: &Removal,
+        rule: &Rule<'_>,
+        mut question: impl FnMut(Subject<'_>, Goal<'_>) -> T,
+    ) -> impl Iterator<Item = T> {
+        let is_held = |&(vnode, placement): &(VnodeIndex, Placement)| {
+            self.cluster.has(vnode)
+                && self
+                    .record()
+                    .is_some_and(|it| it.is_primary(self.cluster.own(), vnode, placement))
+        };
+        let copies =
+            removal.vnodes.iter().flat_map(|vnode| rule.placements().map(|it| (*vnode, it)));
+        copies.filter(is_held).map(move |(vnode, placement)| {
+            let (ledger, is_up) =
+                (&self.shard.refill.ledger, &|peer| self.cluster.liveness.is_up(peer));
+            question(Subject { vnode, placement, ledger, is_up }, Goal::DropBlock(removal.since))
+        })
     }
 }

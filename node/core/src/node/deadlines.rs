@@ -162,7 +162,7 @@ impl NodeCore {
             let check = CheckFragment { table: rebuild.routing.table, key: rebuild.key.clone() };
             return self.check_fragment(rebuild.node, check, now, effects);
         }
-        self.verify_if_alone(rebuild, now, effects);
+        self.verify_refused(rebuild, now, effects);
         if self.is_register(rebuild.routing.table) {
             return self.begin_register_rebuild(rebuild, now, effects);
         }

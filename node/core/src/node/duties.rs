@@ -157,14 +157,10 @@ impl NodeCore {
             }
             Duty::Holds => self.advance_holds(now, effects),
             Duty::KeptTables => self.end_kept_tables(now, effects),
-            Duty::Continuity => self.advance_continuity(now, effects),
+            Duty::Continuity => self.on_continuity_due(now, effects),
             Duty::AntiEntropy => {
                 pacing.on_deadline(turn);
-                self.shard.anti_entropy.on_deadline(
-                    self.shard.recovery.is_under_way(),
-                    turn,
-                    pacing,
-                );
+                self.shard.anti_entropy.on_deadline(self.shard.refill.is_under_way(), turn, pacing);
             }
             // It advances at the end of every event.
             Duty::Membership => {}

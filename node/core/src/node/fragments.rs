@@ -17,7 +17,7 @@ impl NodeCore {
     pub(super) fn propose_marks(&mut self, now: Now, effects: &mut Effects) {
         let Some(record) = self.cluster.consensus.current() else { return };
         let (own, shard) = (self.cluster.own(), &mut self.shard);
-        if let Some(marks) = shard.recovery.follow_marks(record, own, &mut shard.mark_ids) {
+        if let Some(marks) = shard.refill.follow_marks(record, own, &mut shard.mark_ids) {
             self.propose_own_steps(OwnSteps::Marks(marks), now, effects);
         }
     }
@@ -70,7 +70,7 @@ impl NodeCore {
             && let [MutationOutcome::Merged(_)] = outcomes[..]
         {
             let marks =
-                self.shard.recovery.want_mark(vnode, Mark::new([seat], self.shard.mark_ids.draw()));
+                self.shard.refill.want_mark(vnode, Mark::new([seat], self.shard.mark_ids.draw()));
             self.propose_own_steps(OwnSteps::Marks(marks), now, effects);
         }
     }
@@ -80,7 +80,7 @@ impl NodeCore {
         let Some(record) = self.cluster.consensus.current() else { return 0 };
         let is_own = |vnode: &&VnodeIndex| {
             self.cluster.has(**vnode)
-                && self.shard.recovery.distrust(**vnode).is_none()
+                && self.shard.refill.distrust(**vnode).is_none()
                 && record.marked_owners(**vnode).any(|owner| owner == self.cluster.own())
         };
         u32::try_from(record.marks().keys().filter(is_own).count()).unwrap_or(u32::MAX)

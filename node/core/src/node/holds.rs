@@ -61,7 +61,7 @@ impl NodeCore {
     pub(super) fn report_retired_tables(&mut self, now: Now, effects: &mut Effects) {
         if self.shard.holds.retirement.is_busy() {
             let mut turn = turn!(self, now, effects);
-            self.shard.holds.retirement.report(&self.shard.due, &self.shard.recovery, &mut turn);
+            self.shard.holds.retirement.report(&self.shard.due, &self.shard.refill, &mut turn);
             self.advance_holds(now, effects);
         }
     }

@@ -37,16 +37,18 @@ impl NodeCore {
         if !self.cluster.continuity.is_confirmed() {
             return;
         }
+        self.shard.scrub.damaged.follow(&self.cluster, now.instant);
+        let mut changes = self.ends_of_losses();
         let is_forwarding = || self.shard.operations.is_forwarding();
         let mut turn = turn!(self, now, effects);
-        let changes = self.shard.membership.advance(
-            &mut self.shard.recovery,
+        changes.extend(self.shard.membership.advance(
+            &mut self.shard.refill,
             is_forwarding,
             &mut turn,
             &self.shard.hints,
             &self.shard.floors,
             &mut self.shard.leftover_vnodes,
-        );
+        ));
         self.shard.cleanup.on_moves(&turn, &self.shard.leftover_vnodes);
         if !self.shard().is_whole() {
             let epoch = self.epoch();
@@ -60,7 +62,7 @@ impl NodeCore {
     pub(super) fn follow_labels(&mut self, now: Now) {
         let Some(record) = self.cluster.consensus.current() else { return };
         let shard = &mut self.shard;
-        if shard.membership.follow_labels(record, &self.cluster, &shard.recovery, now.instant) {
+        if shard.membership.follow_labels(record, &self.cluster, &shard.refill, now.instant) {
             shard.settling.on_placements_changed();
         }
         self.cluster.is_relabelling = shard.membership.is_relabelling();
@@ -68,7 +70,7 @@ impl NodeCore {
 
     /// Has the virtual nodes searched for former labels that the store distrusts after a loss.
     pub(super) fn check_labels_of_lost(&mut self) {
-        self.shard.membership.check_labels_of_lost(&self.shard.recovery);
+        self.shard.membership.check_labels_of_lost(&self.shard.refill);
         self.cluster.is_relabelling = self.shard.membership.is_relabelling();
     }
 
@@ -77,7 +79,7 @@ impl NodeCore {
         if self.cluster.is_relabelling && !self.shard.membership.is_relabelling() {
             self.cluster.is_relabelling = false;
             self.wake_membership(now);
-            if self.shard.recovery.is_under_way() {
+            if self.shard.refill.is_under_way() {
                 self.shard.anti_entropy.run(Wanted::default(), now.instant);
             }
         }
@@ -129,11 +131,15 @@ impl NodeCore {
         effects: &mut Effects,
     ) {
         let refusal = match &message.change {
+            MembersChange::AcceptLoss(losses) if losses.is_empty() => {
+                return self.ask_all_shards(from, Question::Members, now, effects);
+            }
             MembersChange::StageReplicas(table, replicas)
                 if self.record().is_some_and(|it| it.confirms_replicas(*table, replicas)) =>
             {
                 self.upgrade_refusal("the choice of an N", "choice of an N")
             }
+            MembersChange::AcceptLoss(_) => self.loss_refusal(),
             MembersChange::Shards(_) => self.split_refusal(),
             change => self.members_refusal(change).map(|it| not_done(FailureCode::Invalid, it)),
         };
@@ -152,6 +158,9 @@ impl NodeCore {
             MembersChange::Rescale(staged) => OperatorChange::of_members(Change::Rescale(staged)),
             MembersChange::Shards(count) => OperatorChange::of_shards(count),
             MembersChange::Rebuilt(marks) => OperatorChange::of_members(Change::Rebuilt(marks)),
+            MembersChange::AcceptLoss(losses) => {
+                OperatorChange::of_members(Change::AcceptLoss(losses))
+            }
             MembersChange::Recover(record) => {
                 let deadline = self.deadline_of_change(message.deadline_ms, now);
                 self.cluster.consensus.on_recover(from, *record, deadline, now.instant, effects);
@@ -186,6 +195,7 @@ impl NodeCore {
             | MembersChange::StageReplicas(..)
             | MembersChange::Rescale(_)
             | MembersChange::Rebuilt(_)
+            | MembersChange::AcceptLoss(_)
             | MembersChange::Shards(_) => {
                 return None;
             }
@@ -217,6 +227,12 @@ impl NodeCore {
                     match result.operator_failure("quoit plan") {
                         Some(failure) => self.refuse_client(*from, failure, now, effects),
                         None => self.ask_all_shards(*from, Question::Members, now, effects),
+                    }
+                }
+                RecordEvent::LossesAccepted(from, result) => {
+                    match result.operator_failure("quoit status") {
+                        Some(failure) => self.refuse_client(*from, failure, now, effects),
+                        None => self.tell_status(*from, now, effects),
                     }
                 }
                 RecordEvent::AccessChange(from, result) => {

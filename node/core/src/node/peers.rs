@@ -11,7 +11,9 @@ use super::{NodeCore, turn};
 use crate::admission::KeyMessage;
 use crate::event::{Effect, Effects, Tag};
 use crate::messages::operation::{OperationId, Origin, Progress};
-use crate::messages::peer::{Echo, PeerMessage, Ping, Refusal, Relay, Relayed, Stopped};
+use crate::messages::peer::{
+    Echo, MergeAnswer, PeerMessage, Ping, Refusal, Relay, Relayed, Stopped,
+};
 use crate::replica::{self, ReplicaAnswer, ReplicaRequest};
 use crate::shard::fences::Fences;
 use crate::shard::operations::Operation;
@@ -33,6 +35,9 @@ impl NodeCore {
         }
         self.shard.pending.silences.end(from);
         self.shard.pending.vigil.on_message(from);
+        if let PeerMessage::MergeAnswer(MergeAnswer { merged: Ok(()), life, .. }) = message {
+            self.cluster.continuity.on_acknowledged(from, life, now.instant);
+        }
         // Transfers get the same kinds of answer as exchanges. Only the number of the request tells them apart.
         if self.shard.membership.awaits(from, request, &message) {
             let mut turn = turn!(self, now, effects);

@@ -212,7 +212,7 @@ impl NodeCore {
         // A node that is not confirmed takes no part in the plan, and says why in `problems`.
         let record = self.record().filter(|_| self.cluster.continuity.is_confirmed());
         record.map_or_else(Vec::new, |it| {
-            self.shard.membership.waits(it, &self.shard.recovery, &self.cluster, &self.shard.hints)
+            self.shard.membership.waits(it, &self.shard.refill, &self.cluster, &self.shard.hints)
         })
     }
 }

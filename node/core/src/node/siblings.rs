@@ -188,7 +188,7 @@ impl NodeCore {
         now: Now,
         effects: &mut Effects,
     ) {
-        if self.shard().is_whole() {
+        if self.shard().is_whole() && !matches!(question, Question::LossesToAccept(_)) {
             return self.answer_question(Asker::Client(client.0, client.1), question, now, effects);
         }
         // The answer names a time from which on new exchanges count. It must be later than all earlier exchanges, in any shard.
@@ -196,8 +196,16 @@ impl NodeCore {
             Question::Status(StatusDetail::Repair(what)) if what.run => {
                 self.gather(client, Question::Time, Some(question), now, effects);
             }
+            Question::LossesToAccept(_) => {
+                self.gather(client, question.clone(), Some(question), now, effects)
+            }
             question => self.gather(client, question, None, now, effects),
         }
+    }
+
+    /// Answers a client with the status of the member.
+    pub(super) fn tell_status(&mut self, client: ClientRequestId, now: Now, effects: &mut Effects) {
+        self.ask_all_shards(client, Question::Status(StatusDetail::Nothing), now, effects);
     }
 
     fn gather(
@@ -235,11 +243,9 @@ impl NodeCore {
                 }
                 self.on_ask_status(to, StatusDetail::Nothing, now, effects);
             }
-            Question::AcceptLoss(accept) => {
-                if accept.vnode.is_none_or(|it| self.shard().is_whole() || self.cluster.has(it)) {
-                    self.accept_loss(accept.vnode, now, effects);
-                }
-                self.on_ask_status(to, StatusDetail::Nothing, now, effects);
+            Question::Losses(vnode) | Question::LossesToAccept(vnode) => {
+                self.compare_for_operator(now);
+                self.tell(to, self.losses(vnode, now).into(), now, effects);
             }
         }
     }
@@ -279,6 +285,9 @@ impl NodeCore {
         match self.siblings.gatherings.on_reply(from, number, reply) {
             Some(Gathered::Answer((connection, request), answer)) => {
                 self.tell(Asker::Client(connection, request), answer, now, effects);
+            }
+            Some(Gathered::Accept(client, losses)) => {
+                self.accept_losses(client, losses, now, effects)
             }
             Some(Gathered::Ask(client, next)) => self.gather(client, next, None, now, effects),
             None => {}

@@ -22,9 +22,6 @@ use crate::observer::partitions;
 use crate::repair::hints::HintQueue;
 use crate::time::Now;
 
-/// Maximum number of tables that a status message names.
-const TABLES_NAMED_MAX: usize = 5;
-
 impl NodeCore {
     /// Sets the addresses of several running nodes that use one id; none once they have stopped to do so. The node's
     /// status shows the conflict, because messages for one of these nodes reach another.
@@ -58,14 +55,9 @@ impl NodeCore {
         let mut problems = self.problems();
         let (held, recovering) = self.recovering();
         if recovering > 0 {
-            let own = self.cluster.config.node;
-            let names = self.tables_lost().join(", ");
-            let lost = if names.is_empty() { "those with N=1" } else { &names };
             problems.push(format!(
                 "recovering {recovering}/{held} vnodes: data was damaged or lost, and this replica does not \
-                 count there until it is refilled from the others (tables whose data no other replica has, \
-                 such as {lost}, wait for `quoit repair accept-loss --node {own} --all`, which accepts the \
-                 loss; other tables do not wait for them)"
+                 count there until it is refilled from the others"
             ));
         }
         let marked = self.marked_vnodes();
@@ -89,7 +81,7 @@ impl NodeCore {
             ));
         }
         let scrub = self.shard.scrub.status(self.shard(), self.shard.cleanup.dropped_keys);
-        problems.extend(self.shard.scrub.problems(&self.cluster));
+        problems.extend(self.shard.scrub.problems(&self.shard.refill, &self.cluster));
         let waiting = self.not_ready(now);
         let has_started = waiting.is_empty() || self.cluster.continuity.is_declared_dead();
         let state = match (has_started, problems.is_empty()) {
@@ -112,6 +104,7 @@ impl NodeCore {
         problems.extend(self.shared_id_problems());
         problems.extend(self.cluster.continuity.twins.iter().map(Twin::to_string));
         problems.extend(self.settling_problem(now));
+        problems.extend(self.refill_waits(now));
         problems.extend(self.plan_waits());
         problems.extend(self.sweep_waits(now));
         problems.extend(self.observer.stalls.problems(&self.cluster, now.instant));
@@ -180,21 +173,6 @@ impl NodeCore {
         }
     }
 
-    /// Names of tables that have lost data here and have no other replica.
-    fn tables_lost(&self) -> Vec<&str> {
-        let Some(record) = self.record() else { return Vec::new() };
-        let (own, distrusted) = (self.cluster.config.node, self.distrusted());
-        let is_lost = |placement: Placement| {
-            distrusted.iter().any(|(vnode, distrust)| {
-                distrust.concerns(placement) && record.primaries(*vnode, placement).eq([own])
-            })
-        };
-        let lost: Vec<Placement> =
-            record.placements().into_iter().filter(|it| is_lost(*it)).collect();
-        let alone = record.visible_tables().filter(|table| lost.contains(&table.placement()));
-        alone.map(|table| table.name.as_str()).take(TABLES_NAMED_MAX).collect()
-    }
-
     /// The node's present activity; `None` without a cluster record. The driver fills in [`Activity::measured`],
     /// which the core does not know. `large` is [`StoreFigures::large_partitions`].
     pub fn activity(&mut self, large: &[(StoredKey, PartitionSize)], now: Now) -> Option<Activity> {
@@ -243,7 +221,7 @@ impl NodeCore {
     /// For the tables and virtual nodes of a request: when each other replica's data was last known to be here.
     pub(crate) fn repair_status(&self, what: AskRepair, now: Now) -> Option<RepairStatus> {
         let record = self.record()?;
-        let (own, recovering) = (self.cluster.config.node, self.distrusted());
+        let (own, recovering) = (self.cluster.config.node, self.shard.refill.list());
         let of_table = |table: &&Table| what.table.is_none_or(|wanted| wanted == table.id);
         let tables = record.tables.iter().filter(of_table);
         let placements: BTreeSet<Placement> = tables.map(Table::placement).collect();
@@ -261,7 +239,7 @@ impl NodeCore {
                     vnode,
                     replication: placement.to_byte(),
                     in_sync: others.map(since).collect(),
-                    is_trusted: !recovering.get(&vnode).is_some_and(|it| it.concerns(placement)),
+                    is_trusted: recovering.era(vnode, placement).is_none(),
                 }
             }));
         }

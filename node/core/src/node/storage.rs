@@ -71,6 +71,12 @@ impl NodeCore {
             Tag::PeerExchange { from, request, is_hint, is_paced } => {
                 let mut turn = turn!(self, now, effects);
                 serve::rebuild_blocked(&answer, &mut turn);
+                // The peer may wait for these keys, and only this node can say that they are lost.
+                if let StorageAnswer::Reconciled(found) = &answer
+                    && found.is_trusted
+                {
+                    self.shard.scrub.damaged.add(found.unknown.keys.clone(), now.instant);
+                }
                 let (time, is_busy) =
                     (turn.time(), self.shard.pacing.foreground.is_busy(now.instant));
                 match serve::answer(answer, time, is_busy) {
@@ -95,7 +101,7 @@ impl NodeCore {
                     &mut self.shard.floors,
                     &self.shard.pacing,
                 );
-                if has_raised && self.shard.recovery.is_under_way() {
+                if has_raised && self.shard.refill.is_under_way() {
                     // A refill counts only merges that began after this replica had the floor of the others.
                     self.shard.anti_entropy.run(Wanted::default(), now.instant);
                 }
@@ -175,6 +181,7 @@ impl NodeCore {
             | StorageAnswer::Promised(..)
             | StorageAnswer::CallsKept { .. }
             | StorageAnswer::Saved(_)
+            | StorageAnswer::Distrusted(_)
             | StorageAnswer::Collectible(_)
             | StorageAnswer::Durable { .. }
             | StorageAnswer::TooLate
@@ -244,13 +251,13 @@ impl NodeCore {
             (CoreTask::Continuity, StorageAnswer::Saved(result)) => {
                 self.on_continuity_saved(&result, now, effects);
             }
-            (CoreTask::Era, StorageAnswer::Saved(result)) => {
+            (CoreTask::Era, StorageAnswer::Distrusted(result)) => {
                 self.on_era_begun(&result, now, effects);
             }
             (CoreTask::Trust { vnode }, StorageAnswer::Saved(result)) => {
                 self.on_trusted(vnode, &result, now, effects);
             }
-            (CoreTask::Distrust, StorageAnswer::Saved(result)) => {
+            (CoreTask::Distrust, StorageAnswer::Distrusted(result)) => {
                 self.on_distrusted(&result, now, effects);
             }
             (CoreTask::NextHints { queue }, StorageAnswer::Hints(hints)) => {
@@ -290,6 +297,13 @@ impl NodeCore {
             (CoreTask::ScrubKey, StorageAnswer::Scrubbed(found)) if !found.is_disturbed => {
                 self.shard.scrub.damaged.add(found.damaged, now.instant);
             }
+            (CoreTask::ScrubLoss, answer) => {
+                let found = if let StorageAnswer::Scrubbed(it) = answer { Some(*it) } else { None };
+                let mut turn = turn!(self, now, effects);
+                if let Some(wanted) = self.shard.scrub.on_verified(found, &mut turn) {
+                    self.shard.anti_entropy.run(wanted, now.instant);
+                }
+            }
             (CoreTask::ScrubRead, StorageAnswer::Found(read)) => {
                 let mut turn = turn!(self, now, effects);
                 self.shard.scrub.damaged.on_checked(&read.found, &mut turn);
@@ -324,7 +338,8 @@ impl NodeCore {
                 _,
             ) => {}
             (CoreTask::Durable, StorageAnswer::Durable { sequence, lost }) => {
-                self.on_durable(sequence);
+                self.cluster.process.durable_asked = false;
+                self.note_durable(sequence);
                 if let Some((distrusted, lease)) = lost {
                     // The store refuses all ballots up to its lease. As after a restart, hybrid time continues there, and the peers follow.
                     self.shard.clock.observe(lease);

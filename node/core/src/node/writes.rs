@@ -60,7 +60,7 @@ impl NodeCore {
         let own = turn.own();
         let may_coordinate = match tally.is_learner(own) {
             // A learner coordinates once it has all data.
-            true => self.shard.recovery.distrust(routed.routing.vnode).is_none(),
+            true => self.shard.refill.distrust(routed.routing.vnode).is_none(),
             false => {
                 tally.primaries().any(|node| node == own)
                     && !self.shard.membership.coordination.is_handed_over(&routed, &tally, &turn)

@@ -164,6 +164,7 @@ impl Counters {
             | ClientResponse::PartGaps(_)
             | ClientResponse::KeptTables(_)
             | ClientResponse::Origins(_)
+            | ClientResponse::Losses(_)
             | ClientResponse::Access(_)
             | ClientResponse::Backups(_)
             | ClientResponse::Disks(_)

@@ -4,17 +4,17 @@
 //! - An **exchange** compares this node with one peer (`exchange`). Each node begins an exchange with every peer
 //!   about once per `repair_interval_ms`, and runs at most one with each peer at a time. For each placement
 //!   in use, the two compare the roots of all virtual nodes that they share.
-//! - A **job** makes one virtual node equal (`job`). It walks down the digest trees to the leaves that differ,
+//! - A **transfer** makes one virtual node equal (`transfer`). Its **job** (`job`) walks down the digest trees to the leaves that differ,
 //!   finds the keys that differ there, and sends and receives what differs. Values are sent together with their
 //!   sibling sets.
 //! - The peer answers each request on its own and remembers nothing (`serve`).
-//! - While owners change, a **transfer** copies one virtual node to or from a node that is no owner (`transfer`).
+//! - While owners change, transfers also copy virtual nodes to or from nodes that are no owners.
 //!
 //! An exchange may stop at any point: what it has merged stays merged, and the next one finds fewer differences.
 //! Sibling sets are sent whole and merged, so writes may continue during an exchange, and late messages do no harm.
 //!
 //! When a job has ended without unknown keys at the peer, everything that the peer held when the exchange began is
-//! durable here. That is reported as [`Merged`], on which refills (`repair::recovery`) and floors (`repair::settle`)
+//! durable here. That is reported as [`Merged`], on which refills (`repair::refill`) and floors (`repair::settle`)
 //! rely.
 //!
 //! **Floors.** Both replicas leave out what may be garbage-collected under the higher of their two floors. A replica
@@ -22,7 +22,7 @@
 //! peer's floor and the peer lacks.
 //!
 //! **While members join and leave** (see `membership`), there may be a new version of the record every second. So
-//! exchanges do not depend on the version, but on the configuration number of each virtual node: see `exchange::fence`
+//! exchanges do not depend on the version, but on the configuration number of each virtual node: see `exchange`
 //! and `serve::fence`. Virtual nodes in a joint configuration are left out.
 //!
 //! **Limits.** The number of jobs follows the round trip (`repair::window`).
@@ -33,7 +33,6 @@
 //! **Other datacenters.** If datacenters count separately, exchanges with nodes of other ones are rarer, and have an
 //! additional rate limit. They also begin as soon as a lost connection is back, because writes may have been missed.
 
-mod context;
 mod exchange;
 mod job;
 mod pending_request;
@@ -46,21 +45,23 @@ pub(crate) mod transfer;
 use std::collections::BTreeMap;
 
 use quoit_protocol::status::ExchangeStatus;
-use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
+use quoit_ring::{
+    ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Placement, ShardId, VnodeIndex,
+};
 use quoit_storage::layout::StoredKey;
 
-use self::context::ExchangeContext;
-use self::exchange::{Exchange, Requester};
-use self::job::Failure;
+use self::exchange::Exchange;
+pub(crate) use self::job::Pulled;
+use self::job::{Failure, JobResult};
 pub(super) use self::pending_request::large_row_ms;
 pub(crate) use self::rate_limit::TokenBucket;
 pub(crate) use self::removal::Removal;
 pub(crate) use self::schedule::Wanted;
-use crate::config::CoreConfig;
-use crate::event::{StorageAnswer, Tag};
+use self::transfer::{TransferId, Transfers};
+use crate::event::StorageAnswer;
 use crate::messages::operation::Routing;
 use crate::messages::parts::client_key;
-use crate::messages::peer::{PeerMessage, Pushed, Reconciled};
+use crate::messages::peer::{PeerMessage, RepairHead};
 use crate::random::Random;
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
@@ -96,7 +97,7 @@ const AGAIN_MS: u64 = 1_000;
 /// added.
 const FIRST_MS: u64 = 2_000;
 
-/// Everything that a peer held of a virtual node, in tables of one placement, is durable here.
+/// The result of a comparison of one virtual node with a peer, for the tables of one placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Merged {
     pub(crate) vnode: VnodeIndex,
@@ -112,24 +113,39 @@ pub(crate) struct Merged {
     pub(crate) is_scattered: bool,
     /// The greatest floor that the peer has reported during the comparison, if it was higher than this replica's.
     pub(crate) catches_up_to: Option<HybridTime>,
-    /// Whether keys are left out that are damaged at the peer. Such a merge counts only after a power failure.
-    pub(crate) lacks_damaged: bool,
+    pub(crate) pulled: Pulled,
+    /// The configuration number that both replicas had all the time.
+    pub(crate) configuration: ConfigurationNumber,
+}
+
+impl Merged {
+    pub(crate) fn new(
+        TransferId { vnode, placement, peer }: TransferId,
+        configuration: ConfigurationNumber,
+        (since, began): (HybridTime, Instant),
+        JobResult { pulled, is_trusted, is_scattered, catches_up_to }: JobResult,
+    ) -> Self {
+        Self {
+            vnode,
+            placement,
+            peer,
+            is_trusted,
+            since,
+            began,
+            is_scattered,
+            catches_up_to,
+            pulled,
+            configuration,
+        }
+    }
 }
 
 /// The exchanges of this node.
 pub(crate) struct AntiEntropy {
     peers: BTreeMap<NodeId, Peer>,
-    /// The requests that are not answered yet, by number: the peer of the exchange, and the part of the exchange that
-    /// waits for the answer.
-    requests: BTreeMap<u64, (NodeId, Requester)>,
-    /// Number of the last request.
-    last_request: u64,
+    transfers: Transfers,
     random: Random,
-    /// Limits the transfers of all exchanges together.
-    bucket: TokenBucket,
     wake: Option<Instant>,
-    /// Reports that [`AntiEntropy::take_merged`] has not returned yet.
-    merged: Vec<Merged>,
     /// When the last exchange began that found or made a virtual node equal, by virtual node, placement and
     /// peer.
     compared: BTreeMap<(VnodeIndex, Placement, NodeId), HybridTime>,
@@ -146,8 +162,6 @@ struct Peer {
     /// When the next regular exchange is due. Exchanges that compare only a part do not postpone it.
     regular_at: Instant,
     exchange: Option<Exchange>,
-    /// Until when the peer is assumed to be busy with clients.
-    busy_until: Instant,
     last: Option<LastExchange>,
     /// What an operator, or another part of the node, has asked to compare as soon as possible.
     wanted: Option<Wanted>,
@@ -182,16 +196,12 @@ pub(crate) fn shared_vnodes(
 }
 
 impl AntiEntropy {
-    pub(crate) fn new(config: &CoreConfig, mut random: Random, now: Instant) -> Self {
+    pub(crate) fn new(mut random: Random, now: Instant) -> Self {
         Self {
             peers: BTreeMap::new(),
-            requests: BTreeMap::new(),
-            // Random, because a peer may still answer requests that this node sent before it restarted.
-            last_request: random.draw(),
+            transfers: Transfers::of_exchanges(random.draw()),
             random,
-            bucket: TokenBucket::new(config, now),
             wake: Some(now),
-            merged: Vec::new(),
             compared: BTreeMap::new(),
             is_refilling: false,
             removal: None,
@@ -210,11 +220,11 @@ impl AntiEntropy {
 
     /// Returns what was merged since the last call.
     pub(crate) fn take_merged(&mut self) -> Vec<Merged> {
-        std::mem::take(&mut self.merged)
+        self.transfers.take_merged()
     }
 
     pub(crate) fn has_merged(&self) -> bool {
-        !self.merged.is_empty()
+        self.transfers.has_merged()
     }
 
     /// Remembers when a virtual node was last equal at this node and a peer.
@@ -250,7 +260,7 @@ impl AntiEntropy {
             peer: *id,
             ended: peer.last.as_ref().map_or(HybridTime::ZERO, |last| last.ended),
             failure: peer.last.as_ref().and_then(|last| last.failure.clone()),
-            running: peer.exchange.as_ref().map(Exchange::status),
+            running: peer.exchange.as_ref().map(|it| it.status(&self.transfers)),
         };
         self.peers.iter().map(status).collect()
     }
@@ -268,6 +278,10 @@ impl AntiEntropy {
         }
         self.follow_members(turn);
         self.follow_refill(is_refilling, turn);
+        self.transfers.exchanges =
+            Some(if is_refilling { Work::Refill } else { Work::AntiEntropy });
+        self.transfers.follow_record(turn);
+        self.transfers.on_deadline(turn, pacing);
         let now = turn.instant();
         // The peer whose last exchange is oldest comes first. In the order of ids, the first peers could keep the others waiting for ever.
         let mut peers: Vec<NodeId> = self.peers.keys().copied().collect();
@@ -279,25 +293,14 @@ impl AntiEntropy {
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             let is_due =
                 peer.next_at <= now && may_begin && (peer.wanted.is_some() || interval_ms > 0);
-            let mut result = Ok(());
-            match &mut peer.exchange {
-                Some(exchange) if exchange.is_late(now) => {
-                    result = Err(Failure::Refused("it did not answer in time".to_owned()));
+            if peer.exchange.is_none() && is_due && running < EXCHANGES_MAX {
+                let wanted = peer.take_wanted(interval_ms, now);
+                peer.exchange = Exchange::begin(id, peer.skips < SKIPS_MAX, wanted, turn);
+                if peer.exchange.is_none() {
+                    (peer.next_at, peer.first_tries) = (now.plus_ms(FIRST_MS), 0);
                 }
-                Some(_) => {}
-                None if is_due && running < EXCHANGES_MAX => {
-                    let wanted = peer.take_wanted(interval_ms, now);
-                    peer.exchange = Exchange::begin(id, peer.skips < SKIPS_MAX, wanted, turn);
-                    if peer.exchange.is_none() {
-                        (peer.next_at, peer.first_tries) = (now.plus_ms(FIRST_MS), 0);
-                    }
-                }
-                None => continue,
             }
-            if result.is_ok() {
-                result = self.continue_exchange(id, turn, pacing, Exchange::resume);
-            }
-            self.end_if_over(id, result, turn);
+            self.resume(id, Ok(()), turn, pacing);
         }
         self.set_wake(turn);
     }
@@ -307,11 +310,11 @@ impl AntiEntropy {
         let own = turn.own();
         let members: Vec<NodeId> =
             turn.cluster.consensus.members().filter(|member| *member != own).collect();
-        let before = self.peers.len();
-        self.peers.retain(|id, _| members.contains(id));
-        if self.peers.len() < before {
-            self.requests.retain(|_, (peer, _)| members.contains(peer));
-            self.compared.retain(|(.., peer), _| members.contains(peer));
+        for id in Vec::from_iter(self.peers.keys().copied().filter(|id| !members.contains(id))) {
+            if let Some(exchange) = self.peers.remove(&id).and_then(|peer| peer.exchange) {
+                exchange.end(&mut self.transfers, turn);
+            }
+            self.compared.retain(|(.., peer), _| *peer != id);
         }
         for id in members {
             let jitter = self.random.below(FIRST_MS);
@@ -320,7 +323,6 @@ impl AntiEntropy {
                 next_at,
                 regular_at: next_at,
                 exchange: None,
-                busy_until: Instant::default(),
                 last: None,
                 wanted: None,
                 // A wiped node may learn of its loss before it knows the members.
@@ -342,11 +344,15 @@ impl AntiEntropy {
         turn: &mut Turn<'_>,
         pacing: &mut Pacing,
     ) {
-        let Some((id, requester)) = self.requests.remove(&number) else { return };
-        let result = self.continue_exchange(id, turn, pacing, |exchange, context, turn| {
-            exchange.on_storage(requester, answer, context, turn)
-        });
-        self.end_if_over(id, result, turn);
+        if let Some(id) = self.transfers.asked(number) {
+            self.transfers.on_storage(number, answer, turn, pacing);
+            self.resume(id.peer, Ok(()), turn, pacing);
+        } else if let Some((id, exchange)) =
+            self.peers.iter_mut().find_map(|(id, it)| Some((*id, it.awaiting(number)?)))
+        {
+            let result = exchange.on_own_roots(answer, self.removal.as_ref(), turn);
+            self.resume(id, result, turn, pacing);
+        }
         self.set_wake(turn);
     }
 
@@ -359,21 +365,12 @@ impl AntiEntropy {
         turn: &mut Turn<'_>,
         pacing: &mut Pacing,
     ) {
-        // An answer from another node than the one that was asked must not use up the request.
-        let requester = match self.requests.get(&number) {
-            Some((id, requester)) if *id == from => *requester,
-            Some(_) | None => return,
-        };
-        self.requests.remove(&number);
-        if is_from_busy_peer(&message)
-            && let Some(peer) = self.peers.get_mut(&from)
-        {
-            peer.busy_until = turn.instant().plus_ms(PEER_BUSY_MS);
+        let mut result = Ok(());
+        match self.peers.get_mut(&from).and_then(|it| it.awaiting(number)) {
+            Some(exchange) => result = exchange.on_answer(message, &mut self.transfers, turn),
+            None => self.transfers.on_peer(from, number, message, turn, pacing),
         }
-        let result = self.continue_exchange(from, turn, pacing, |exchange, context, turn| {
-            exchange.on_peer(requester, message, context, turn)
-        });
-        self.end_if_over(from, result, turn);
+        self.resume(from, result, turn, pacing);
         self.set_wake(turn);
     }
 
@@ -385,58 +382,39 @@ impl AntiEntropy {
         {
             peer.bring_forward(turn.instant());
         }
+        self.transfers.on_peer_lost(node, turn);
         if self.peers.get(&node).is_some_and(|peer| peer.exchange.is_some()) {
-            let result = Err(Failure::Refused("the connection was lost".to_owned()));
-            self.end_if_over(node, result, turn);
+            self.end(node, Err(Failure::Refused("the connection was lost".to_owned())), turn);
             self.set_wake(turn);
         }
     }
 
-    /// Calls the exchange with a peer, if there is one.
-    fn continue_exchange(
+    /// Continues the exchange with a peer after a step with this result. Ends it if everything is compared, or if it has failed.
+    fn resume(
         &mut self,
         id: NodeId,
+        result: Result<(), Failure>,
         turn: &mut Turn<'_>,
         pacing: &mut Pacing,
-        call: impl FnOnce(&mut Exchange, &mut ExchangeContext<'_>, &mut Turn<'_>) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
-        let work = if self.is_refilling { Work::Refill } else { Work::AntiEntropy };
-        let Self { peers, requests, last_request, bucket, merged, removal, .. } = self;
-        let others = peers.iter().filter(|(other, _)| **other != id);
-        let claimed = others.flat_map(|(_, it)| &it.exchange).flat_map(Exchange::claims).collect();
-        let Some(peer) = peers.get_mut(&id) else { return Ok(()) };
-        let now = turn.instant();
-        let is_busy = peer.busy_until > now || pacing.foreground.is_busy(now);
-        let mut context = ExchangeContext {
-            peer: id,
-            requests,
-            last_request,
-            bucket,
-            pacing,
-            merged,
-            removal: removal.as_ref(),
-            claimed,
-            is_busy,
-            work,
+    ) {
+        let Some(exchange) = self.peers.get_mut(&id).and_then(|it| it.exchange.as_mut()) else {
+            return;
         };
-        match &mut peer.exchange {
-            Some(exchange) => call(exchange, &mut context, turn),
-            None => Ok(()),
+        let result = result.and_then(|()| exchange.resume(&mut self.transfers, turn, pacing));
+        if result.is_err() || exchange.is_over() {
+            self.end(id, result, turn);
         }
     }
 
-    /// Ends the exchange with a peer if everything is compared or if it has failed, and plans the next one. Keys that
-    /// are incomplete on one of the two replicas are rebuilt in any case.
-    fn end_if_over(&mut self, id: NodeId, result: Result<(), Failure>, turn: &mut Turn<'_>) {
-        let interval = self.interval_ms(id, turn);
+    /// Ends the exchange with a peer, and plans the next one.
+    fn end(&mut self, id: NodeId, result: Result<(), Failure>, turn: &mut Turn<'_>) {
+        let (interval, now) = (self.interval_ms(id, turn), turn.instant());
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        let Some(exchange) = &mut peer.exchange else { return };
-        for (is_peers, key) in exchange.take_unknown() {
-            request_rebuild(key, if is_peers { id } else { turn.own() }, turn);
-        }
-        let now = turn.instant();
+        let Some(exchange) = peer.exchange.take() else { return };
+        peer.skips = if exchange.has_skipped { peer.skips + 1 } else { 0 };
+        let asked = exchange.wanted();
+        let transferred = exchange.end(&mut self.transfers, turn);
         let failure = match result {
-            Ok(()) if !exchange.is_over() => return,
             Ok(()) => {
                 // The pause is between 3/4 and 5/4 of the interval, so that the exchanges of different nodes drift
                 // apart.
@@ -444,7 +422,7 @@ impl AntiEntropy {
                 let pause_ms = interval - interval / 4 + jitter;
                 // The first exchange of a refill brings the data and raises the floors. Only the next one counts.
                 let is_first = self.is_refilling && peer.first_tries > 0;
-                peer.next_at = now.plus_ms(match exchange.is_blocked() || is_first {
+                peer.next_at = now.plus_ms(match transferred.keys_blocked > 0 || is_first {
                     true => pause_ms.min(AGAIN_MS),
                     false => pause_ms,
                 });
@@ -462,31 +440,37 @@ impl AntiEntropy {
             turn.refuse_malformed(id, what);
         }
         let counters = &mut turn.observer.counters;
-        let transferred = exchange.transferred();
         counters.repair_keys_in += transferred.keys_in;
         counters.repair_keys_out += transferred.keys_out;
         counters.repair_bytes_in += transferred.bytes_in;
         counters.repair_bytes_out += transferred.bytes_out;
-        peer.skips = if exchange.has_skipped { peer.skips + 1 } else { 0 };
-        let asked = exchange.wanted();
         peer.on_ended(asked, failure.is_some(), now);
-        peer.exchange = None;
-        // Late answers must not reach the next exchange with this peer, which would take them for its own.
-        self.requests.retain(|_, (peer, _)| *peer != id);
-        let failure = failure.map(|failure| failure.to_string());
-        if let Some(peer) = self.peers.get_mut(&id) {
-            peer.last = Some(LastExchange { ended: turn.time(), failure });
-        }
+        peer.last =
+            Some(LastExchange { ended: turn.time(), failure: failure.map(|it| it.to_string()) });
     }
 }
 
-/// Whether a peer says in its answer that clients are active there.
-fn is_from_busy_peer(answer: &PeerMessage) -> bool {
-    matches!(
-        answer,
-        PeerMessage::Reconciled(Reconciled { is_busy: true, .. })
-            | PeerMessage::Pushed(Pushed { is_busy: true, .. })
-    )
+impl Peer {
+    /// The exchange, if its comparison of roots waits for the answer to this request.
+    fn awaiting(&mut self, number: u64) -> Option<&mut Exchange> {
+        self.exchange.as_mut().filter(|it| it.roots.awaits(number))
+    }
+}
+
+/// The common fields of a request to a peer. The comparison of roots has a configuration number for each virtual node instead.
+fn head(
+    placement: Placement,
+    configuration: Option<ConfigurationNumber>,
+    turn: &Turn<'_>,
+) -> RepairHead {
+    let deadline_ms = u32::try_from(STEP_MS).unwrap_or(u32::MAX);
+    RepairHead {
+        epoch: turn.cluster.consensus.epoch(),
+        placement,
+        time: turn.time(),
+        deadline_ms,
+        configuration,
+    }
 }
 
 /// Starts a rebuild of a key at a node where it is incomplete.
@@ -495,10 +479,4 @@ pub(crate) fn request_rebuild(key: StoredKey, node: NodeId, turn: &mut Turn<'_>)
     let Some(table) = record.table_by_id(key.table()) else { return };
     let routing = Routing::new(record, table, record.vnodes.vnode_of(key.token()));
     turn.outbox.request_rebuild(routing, client_key(&key), node);
-}
-
-/// Asks the storage worker for a step of an exchange.
-fn ask_storage_step(number: u64, request: crate::event::StorageRequest, turn: &mut Turn<'_>) {
-    let until = turn.instant().plus_ms(STEP_MS);
-    turn.outbox.ask_storage(Tag::Exchange(number), request, until);
 }

@@ -35,6 +35,7 @@ use super::anti_entropy::Wanted;
 use super::cleanup::unwanted;
 use crate::cluster::Cluster;
 use crate::event::{CoreTask, StorageRequest};
+use crate::repair::refill::Refill;
 use crate::shard::leftover_vnodes::LeftoverVnodes;
 use crate::shard::pacing::Pacing;
 use crate::time::{Instant, Now};
@@ -224,11 +225,11 @@ impl Scrub {
     }
 
     /// The damage that is not repaired yet, as texts for `quoit status`.
-    pub(crate) fn problems(&self, cluster: &Cluster) -> Vec<String> {
-        let (lost, mut problems) = (self.damaged.lost(None, cluster), Vec::new());
+    pub(crate) fn problems(&self, refill: &Refill, cluster: &Cluster) -> Vec<String> {
+        let (lost, mut problems) = (self.damaged.lost(refill, cluster), Vec::new());
         if let Some((key, table)) = lost.first() {
             problems.push(format!(
-                "{} keys have lost data that no other replica has, such as one of table {} in vnode {}: no snapshot or backup is \
+                "{} keys have lost data that the other replicas cannot rebuild, such as one of table {} in vnode {}: no snapshot or backup is \
                  complete until they are written again, deleted, or given up with `quoit repair accept-loss --node {} --all`",
                 lost.len(),
                 table.name,
@@ -238,10 +239,18 @@ impl Scrub {
         }
         let (waiting, places) = (self.damaged.keys.len() - lost.len(), self.damaged_places());
         if waiting > 0 || places > 0 {
-            let advice = self.damaged.advice(cluster).unwrap_or_default();
+            let example = self.damaged.keys.keys().next().and_then(|key| {
+                let vnode = cluster.consensus.current()?.vnodes.vnode_of(key.token());
+                Some(format!(
+                    " (such as one of table {} in vnode {})",
+                    cluster.table(key.table())?.name,
+                    vnode.0
+                ))
+            });
+            let example = example.filter(|_| lost.is_empty()).unwrap_or_default();
             problems.push(format!(
-                "the scrub has found damage: {waiting} keys are being rebuilt from the other replicas, and \
-                 blocks in {places} places of the tables cannot be read (`quoit scrub status`){advice}"
+                "the scrub has found damage: {waiting} keys are being rebuilt from the other replicas{example}, and \
+                 blocks in {places} places of the tables cannot be read (`quoit scrub status`)"
             ));
         }
         problems
@@ -344,6 +353,16 @@ impl Scrub {
             self.save(turn);
         }
         wanted
+    }
+
+    /// The store has verified a part of a partition whose loss is accepted; `None` if it could not. Returns what an exchange should compare.
+    pub(crate) fn on_verified(
+        &mut self,
+        found: Option<Scrubbed>,
+        turn: &mut Turn<'_>,
+    ) -> Option<Wanted> {
+        let hidden = self.damaged.on_verified(found, turn.instant())?;
+        self.recount(hidden, turn)
     }
 
     /// Pause after a step with this many bytes, so that the pass keeps its rate.
@@ -558,7 +577,9 @@ mod tests {
         let mut scrub = Scrub::new(ScrubState::default(), bench.now());
         let key = StoredKey::new(quoit_ring::Token(7), quoit_ring::TableId(1), b"k", b"").unwrap();
         scrub.damaged.add(vec![key], bench.now());
-        assert!(scrub.problems(&bench.cluster)[0].contains("table t in vnode 0"));
+        assert!(
+            scrub.problems(&bench.state.refill, &bench.cluster)[0].contains("table t in vnode 0")
+        );
     }
 
     #[test]

@@ -44,7 +44,7 @@
 //! nothing that the peer has deleted, the two are as equal as after a round. Then the replica makes the promise by
 //! itself and raises its floor.
 //!
-//! **A replica that is refilled** after a loss (`repair::recovery`) first catches up in the same way. From then on
+//! **A replica that is refilled** after a loss (`repair::refill`) first catches up in the same way. From then on
 //! neither late messages nor other replicas that are being refilled can bring back deleted values. Only what is
 //! merged after that counts for the refill.
 //!
@@ -68,7 +68,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::layout::{Rescaling, RunningMove};
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, Table, VnodeIndex, WallTime};
-use quoit_storage::store::Distrust;
+use quoit_storage::store::Scope;
 use quoit_storage::version::BUCKET_MS_BITS;
 
 use self::garbage_collection::GarbageCollection;
@@ -244,7 +244,7 @@ impl Settling {
     pub(crate) fn on_merged(
         &mut self,
         merged: Merged,
-        distrust: Option<Distrust>,
+        distrust: Option<Scope>,
         record: Option<&ClusterRecord>,
         own: NodeId,
         now: Instant,
@@ -471,7 +471,8 @@ mod tests {
                 peer: NodeId(peer),
                 is_trusted: true,
                 is_scattered: true,
-                lacks_damaged: false,
+                pulled: crate::repair::anti_entropy::Pulled::All,
+                configuration: Default::default(),
                 began: Instant(0),
                 since: HybridTime::ZERO,
                 catches_up_to: Some(floor),

@@ -78,6 +78,7 @@ pub fn answer(answer: StorageAnswer) -> Option<ReplicaAnswer> {
         | StorageAnswer::FlagRead(_)
         | StorageAnswer::FlagChanged(_)
         | StorageAnswer::Saved(_)
+        | StorageAnswer::Distrusted(_)
         | StorageAnswer::Collectible(_)
         | StorageAnswer::Durable { .. }
         | StorageAnswer::TooLate

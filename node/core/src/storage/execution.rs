@@ -277,16 +277,9 @@ impl StorageRequest {
                 writer.extend_lease(lease);
                 (None, StorageAnswer::Saved(Ok(())))
             }
-            Self::BeginEra => {
-                writer.begin_era();
-                (None, StorageAnswer::Saved(Ok(())))
-            }
-            Self::Distrust { vnodes, only } => {
-                match only {
-                    Some(placement) => writer.distrust_placement(&vnodes, placement),
-                    None => writer.distrust(&vnodes),
-                }
-                (None, StorageAnswer::Saved(Ok(())))
+            Self::BeginEra => (None, StorageAnswer::Distrusted(Ok(writer.lose_all()))),
+            Self::Distrust { vnodes, cause, scope } => {
+                (None, StorageAnswer::Distrusted(Ok(writer.distrust(&vnodes, cause, scope))))
             }
             Self::ForgetPromises { vnodes, only } => {
                 writer.forget_promises(&vnodes, only);
@@ -433,6 +426,7 @@ impl StorageAnswer {
                 }
                 *hint = None;
             }
+            Self::Distrusted(result) => *result = Err(reason.to_owned()),
             Self::FlagChanged(result) => *result = Err(reason.to_owned()),
             // A document has its own file, which was synced before this commit; all else is part of the batch.
             Self::Saved(result) if !tag.is_of_document() => *result = Err(reason.to_owned()),

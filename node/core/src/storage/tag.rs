@@ -91,6 +91,7 @@ impl Tag {
                 | CoreTask::DropFragment { .. }
                 | CoreTask::Scrub
                 | CoreTask::ScrubKey
+                | CoreTask::ScrubLoss
                 | CoreTask::ScrubRead
                 | CoreTask::Recount
                 | CoreTask::Cleanup
@@ -148,6 +149,8 @@ pub enum CoreTask {
     Scrub,
     /// Scrubs a key that a request could not read.
     ScrubKey,
+    /// Verifies the keys whose loss an operator has accepted.
+    ScrubLoss,
     /// Reads a key again that the scrub has found damaged.
     ScrubRead,
     /// Computes leaf digests anew.

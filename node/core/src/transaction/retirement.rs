@@ -15,7 +15,7 @@ use quoit_ring::{ClusterRecord, NodeId, ShardId, Table, TableId};
 use crate::event::Effect;
 use crate::feed::due::DueJob;
 use crate::messages::holds::RetirementReport;
-use crate::repair::recovery::Recovery;
+use crate::repair::refill::Refill;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -46,12 +46,12 @@ impl Retirement {
 
     /// Reports to the **remover**, the first member that is up. Call this when the due lists have just been searched: a refill that
     /// ends later may bring an unfinished decision.
-    pub(crate) fn report(&mut self, due: &DueJob, recovery: &Recovery, turn: &mut Turn<'_>) {
+    pub(crate) fn report(&mut self, due: &DueJob, refill: &Refill, turn: &mut Turn<'_>) {
         let (cluster, own, now) = (turn.cluster, turn.own(), turn.instant());
         let Some(record) = cluster.consensus.current() else { return };
         let is_finished = |table: &&Table| {
             let placement = table.placement();
-            let mut distrusted = recovery.distrusted().filter(|(_, it)| it.concerns(placement));
+            let mut distrusted = refill.list().scopes().filter(|(_, it)| it.concerns(placement));
             due.is_empty(table.id, record.epoch)
                 && !distrusted.any(|(vnode, _)| record.is_primary(own, vnode, placement))
         };

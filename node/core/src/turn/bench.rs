@@ -2,11 +2,13 @@
 //! what the node wants.
 
 use quoit_ring::layout::{Layout, Move};
+use quoit_ring::layout::{Loss, Lost};
 use quoit_ring::{
     ClusterId, ClusterRecord, HybridClock, HybridTime, Member, NodeId, RingKey, Table, TableId,
     TableOptions, VnodeCount, VnodeIndex, WallTime, Zone, assignment,
 };
-use quoit_storage::store::{CountedHints, Distrust};
+use quoit_storage::store::CountedHints;
+use quoit_storage::stored::Era;
 
 use super::Turn;
 use super::outbox::{Outbox, Pending};
@@ -20,9 +22,11 @@ use crate::messages::handshake::{Genesis, PEER_VERSION};
 use crate::messages::peer::PeerMessage;
 use crate::observer::Observer;
 use crate::random::Random;
-use crate::repair::anti_entropy::transfer::{JobResult, Transfers};
+use crate::repair::anti_entropy::Pulled;
+use crate::repair::anti_entropy::transfer::{Ended, Purpose, TransferId};
+use crate::repair::anti_entropy::transfer::{JobResult, Transferred, Transfers};
 use crate::repair::hints::Hints;
-use crate::repair::recovery::Recovery;
+use crate::repair::refill::Refill;
 use crate::shard::back_pressure::BackPressure;
 use crate::shard::dots::Dots;
 use crate::shard::hedge_delay::HedgeDelays;
@@ -36,14 +40,8 @@ use crate::time::{Instant, Now};
 pub(crate) const OWN: NodeId = NodeId(4);
 
 /// A transfer that has copied everything.
-pub(crate) const WHOLE: JobResult = JobResult {
-    is_gathered: true,
-    lacks_only_damaged: false,
-    ignores_damage: false,
-    is_trusted: true,
-    is_scattered: false,
-    catches_up_to: None,
-};
+pub(crate) const WHOLE: JobResult =
+    JobResult { pulled: Pulled::All, is_trusted: true, is_scattered: false, catches_up_to: None };
 
 /// Everything that a [`Turn`] borrows, and the state that tests lend beside it.
 pub(crate) struct Bench {
@@ -54,11 +52,13 @@ pub(crate) struct Bench {
     pub(crate) state: BenchState,
     pub(crate) effects: Effects,
     pub(crate) at_ms: u64,
+    /// Microseconds that order the transfers of one moment.
+    ticks: u64,
 }
 
 /// The state that tests lend to the code under test.
 pub(crate) struct BenchState {
-    pub(crate) recovery: Recovery,
+    pub(crate) refill: Refill,
     pub(crate) transfers: Transfers,
     pub(crate) dots: Dots,
     pub(crate) hints: Hints,
@@ -122,21 +122,29 @@ fn consensus(record: ClusterRecord) -> RecordConsensus<ClientRequestId> {
     consensus
 }
 
+/// The view of a node that is connected to some others.
+pub(crate) fn cluster(
+    own: NodeId,
+    record: ClusterRecord,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Cluster {
+    let config = CoreConfig::new(own, genesis(record.vnodes.get()), 1);
+    let (continuity, clocks) =
+        (Continuity::new(own, 1, 1, None, 0, Instant(0)), WallClocks::new(0, false));
+    let mut cluster = Cluster::new(config, consensus(record), continuity, clocks, Instant(0));
+    let peers = (1..=9).map(NodeId).filter(|peer| *peer != own && is_up(*peer));
+    peers.for_each(|peer| cluster.liveness.on_connected(peer, PEER_VERSION));
+    cluster
+}
+
 impl Bench {
     /// A node that is connected to all others, and whose store distrusts all virtual nodes.
     pub(crate) fn new(record: ClusterRecord) -> Self {
-        let mut recovery = Recovery::default();
-        recovery.begin(record.vnodes.all().map(|vnode| (vnode, Distrust::All)));
-        let mut cluster = Cluster::new(
-            CoreConfig::new(OWN, genesis(record.vnodes.get()), 1),
-            consensus(record),
-            Continuity::new(OWN, 1, 1, None, 0, Instant(0)),
-            WallClocks::new(0, false),
-            Instant(0),
-        );
-        (1..=3).for_each(|id| cluster.liveness.on_connected(NodeId(id), PEER_VERSION));
+        let mut refill = Refill::default();
+        refill.lose(&Vec::from_iter(record.vnodes.all()), Era(1));
+        let cluster = cluster(OWN, record, |peer| peer.0 <= 3);
         let state = BenchState {
-            recovery,
+            refill,
             transfers: Transfers::default(),
             dots: Dots::new(Random::new(2)),
             hints: Hints::new(CountedHints::default(), 3),
@@ -155,6 +163,7 @@ impl Bench {
             state,
             effects: Effects::new(),
             at_ms: 0,
+            ticks: 0,
         }
     }
 
@@ -164,6 +173,7 @@ impl Bench {
 
     /// Another record is in force. Transfers under earlier configuration numbers have ended.
     pub(crate) fn follow(&mut self, record: ClusterRecord) {
+        self.state.refill.ledger.on_record(&record);
         self.cluster.consensus = consensus(record);
         self.state.transfers.on_loss();
     }
@@ -174,12 +184,38 @@ impl Bench {
 
     /// An operator accepts the loss for all moves to this node.
     pub(crate) fn accept_loss(&mut self) {
-        let (record, now) = (self.record().clone(), self.now());
-        self.cluster.continuity.accept_loss(&record, None, now);
+        let mut record = self.record().clone();
+        let (without, vnodes) = (record.layout().dead.clone(), record.vnodes.all().collect());
+        let placement = record.tables[0].placement();
+        let loss = Loss { node: OWN, lost: Lost::Seats, placement, without, vnodes };
+        record.layout_mut().losses.push(loss);
+        self.cluster.consensus = consensus(record);
+    }
+
+    /// Ends all transfers, and notes the result of one in the ledger.
+    pub(crate) fn end(
+        &mut self,
+        id: TransferId,
+        purpose: Purpose,
+        result: JobResult,
+        bytes: u64,
+    ) -> Ended {
+        self.state.transfers.on_loss();
+        self.ticks += 2;
+        let (record, now) = (self.record().clone(), Instant(self.now().0 + self.ticks));
+        let (configuration, since, began) =
+            (record.configuration(id.vnode), HybridTime::ZERO, Instant(now.0 - 1));
+        let transferred = Transferred { bytes_in: bytes, ..Transferred::default() };
+        let ended =
+            Ended { id, purpose, configuration, result: Ok(result), transferred, since, began };
+        self.state.refill.ledger.set_named(true, Instant(0));
+        self.state.refill.ledger.note_transfer(&ended, &record, now);
+        ended
     }
 
     /// Calls the code under test with a turn.
     pub(crate) fn call<T>(&mut self, part: impl FnOnce(&mut BenchState, &mut Turn<'_>) -> T) -> T {
+        self.state.refill.ledger.set_named(true, Instant(0));
         let wall = WallTime(1_700_000_000_000 + self.at_ms);
         let now = Now { instant: self.now(), wall };
         let outbox = Outbox::new(&mut self.clock, &mut self.pending, &mut self.effects);

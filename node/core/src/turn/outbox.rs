@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use quoit_protocol::{ClientResponse, Export, Get, Key};
-use quoit_ring::{HybridClock, NodeId, Placement, TableId, Token, VnodeIndex};
+use quoit_ring::{HybridClock, NodeId, TableId, Token, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
 use super::closed_time::ClosedTime;
@@ -180,11 +180,6 @@ impl<'a> Outbox<'a> {
         // The rebuild is no part of the client's request. Without the trace id, requests for one key are also equal.
         let routing = Routing { trace: None, ..routing };
         self.pending.rebuilds.request(Rebuild { routing, key, node });
-    }
-
-    /// Notes that a move goes on without a damaged key of this placement, because an operator has accepted its loss.
-    pub(crate) fn give_up(&mut self, placement: Placement) {
-        self.pending.rebuilds.given_up.insert(placement);
     }
 
     /// Suppresses the rebuilds of a key in a `register` table for a time.

@@ -1,10 +1,10 @@
 //! The queue of keys that are to be rebuilt. Any part of the core may find an incomplete key. The rebuild is an operation
 //! of its own, so it begins only at the end of the event.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use quoit_protocol::Key;
-use quoit_ring::{NodeId, Placement};
+use quoit_ring::NodeId;
 use quoit_storage::layout::StoredKey;
 
 use crate::messages::operation::Routing;
@@ -32,8 +32,6 @@ pub(crate) struct Rebuilds {
     pub(crate) queue: VecDeque<Rebuild>,
     /// Number of rebuilds that run.
     pub(crate) running: usize,
-    /// The placements in which damaged keys were given up. The node takes them, and interrupts their tracked tables.
-    pub(crate) given_up: BTreeSet<Placement>,
     /// When the optional rebuilds so far are paid for.
     paid_at: Instant,
     /// The keys of `register` tables whose rebuild is left to other nodes, each until a time.

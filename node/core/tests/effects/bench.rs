@@ -160,8 +160,8 @@ impl Bench {
         let mut effects = VecDeque::from(self.peer(2, 0, Ping { remembered, ..ping() }));
         while let Some(effect) = effects.pop_front() {
             let Effect::ToStorage { tag, .. } = effect else { continue };
-            if let Tag::Core(CoreTask::Continuity | CoreTask::Era) = tag {
-                effects.extend(self.storage(tag, StorageAnswer::Saved(Ok(()))));
+            if let Tag::Core(task @ (CoreTask::Continuity | CoreTask::Era)) = tag {
+                effects.extend(self.storage(tag, success_of(task)));
             }
         }
         assert!(self.core.incarnation() > Some(incarnation));
@@ -385,7 +385,7 @@ pub fn key() -> Key {
 }
 
 pub fn merged() -> MergeAnswer {
-    MergeAnswer { time: HybridTime::ZERO, merged: Ok(()) }
+    MergeAnswer { time: HybridTime::ZERO, merged: Ok(()), life: None }
 }
 
 pub fn found(set: &SiblingSet) -> ReadAnswer {
@@ -395,4 +395,12 @@ pub fn found(set: &SiblingSet) -> ReadAnswer {
 /// The answer of the storage worker to a read of this node's replica.
 pub fn found_here(set: &SiblingSet) -> StorageAnswer {
     StorageAnswer::Found(ReadResult::without_values(Found::Set(codec::encode(set))))
+}
+
+/// The answer of a store that has begun an era, or saved a document.
+pub fn success_of(task: CoreTask) -> StorageAnswer {
+    match task {
+        CoreTask::Era => StorageAnswer::Distrusted(Ok(quoit_storage::stored::Era(1))),
+        _ => StorageAnswer::Saved(Ok(())),
+    }
 }

@@ -232,8 +232,11 @@ fn replicas_that_follow_another_record_are_asked_again_for_the_same_write() {
     let asked = bench.put();
     let first = merges(&asked);
     for (to, request, _) in &first {
-        let refused =
-            MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::WrongConfiguration) };
+        let refused = MergeAnswer {
+            time: HybridTime::ZERO,
+            merged: Err(Refusal::WrongConfiguration),
+            life: None,
+        };
         assert_eq!(response(&bench.peer(*to, *request, refused)), None, "the write waits");
     }
     bench.now = Now { instant: Instant(NOW.instant.0 + 25_000), ..NOW };

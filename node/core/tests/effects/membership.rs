@@ -120,7 +120,11 @@ fn a_former_member_stops_when_a_member_tells_it() {
 
 #[test]
 fn a_refusal_because_of_another_record_asks_for_that_record() {
-    let refused = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::WrongConfiguration) };
+    let refused = MergeAnswer {
+        time: HybridTime::ZERO,
+        merged: Err(Refusal::WrongConfiguration),
+        life: None,
+    };
     let asks = |effects: &Effects| {
         let asks = |effect: &&Effect| {
             matches!(effect, Effect::ToPeer { message: PeerMessage::AskRecord(_), .. })
@@ -252,7 +256,7 @@ fn a_member_with_lost_versions_distrusts_its_data_before_it_follows_a_recovered_
         let Effect::ToStorage { tag: Tag::Core(task), .. } = effect else { continue };
         if let CoreTask::Era | CoreTask::Continuity | CoreTask::Record = task {
             saved.push(task);
-            effects.extend(bench.storage(Tag::Core(task), StorageAnswer::Saved(Ok(()))));
+            effects.extend(bench.storage(Tag::Core(task), crate::bench::success_of(task)));
         }
     }
     let at = |task| saved.iter().position(|it| *it == task).expect("it was saved");

@@ -182,7 +182,7 @@ fn samples() -> Vec<PeerMessage> {
             floor: Some(time),
         }
         .into(),
-        MergeAnswer { time, merged: Ok(()) }.into(),
+        MergeAnswer { time, merged: Ok(()), life: None }.into(),
         PeerPage {
             folders: None,
             head: head(),
@@ -305,7 +305,9 @@ fn samples() -> Vec<PeerMessage> {
         }
         .into(),
     ];
-    samples.extend(refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal) }.into()));
+    samples.extend(
+        refusals.map(|refusal| MergeAnswer { time, merged: Err(refusal), life: None }.into()),
+    );
     samples.extend(tasks::samples());
     let probe = quoit_core::peer::Probe { sent_us: 7 };
     samples.extend([probe.clone().into(), quoit_core::peer::Echo(probe).into()]);
@@ -399,7 +401,7 @@ fn the_encoding_of_a_ping_does_not_change() {
         remembered: None,
     });
     assert_eq!(frame_of(&ping).body[..], [0x95, 8, 5, 1, 0x93, 7, 6, 9, 0xc0]);
-    let merged = PeerMessage::from(MergeAnswer { time: HybridTime(5), merged: Ok(()) });
+    let merged = PeerMessage::from(MergeAnswer { time: HybridTime(5), merged: Ok(()), life: None });
     assert_eq!(&frame_of(&merged).body[..], b"\x92\x05\x81\xa2Ok\xc0");
 }
 

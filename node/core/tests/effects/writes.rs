@@ -67,7 +67,8 @@ fn a_write_with_an_older_dot_is_sent_again_with_a_greater_one() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     assert_eq!(bench.put().len(), 3);
     let later = TIME.plus_ms(2_000);
-    let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
+    let older =
+        MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)), life: None };
     let above = later.next().expect("not the end of time");
     let set = bench.set(above);
     let expected = sent_to_all(&bench, 1, above, &set);
@@ -90,7 +91,8 @@ fn a_write_with_a_dot_above_the_lease_waits_for_a_longer_lease() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     bench.put();
     let later = TIME.plus_ms(600_000);
-    let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
+    let older =
+        MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)), life: None };
     let lease = later.plus_ms(200);
     let tag = Tag::Core(CoreTask::Lease);
     let request = bench.request(0, 2);
@@ -126,7 +128,8 @@ fn an_acknowledgement_for_a_former_dot_does_not_count_for_the_next_one() {
     let mut bench = Bench::new(ConflictPolicy::Latest);
     bench.put();
     let later = TIME.plus_ms(600_000);
-    let older = MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)) };
+    let older =
+        MergeAnswer { time: HybridTime::ZERO, merged: Err(Refusal::Older(later)), life: None };
     let request = bench.request(0, 2);
     bench.peer(2, request, older);
     // The next dot waits for a longer lease. Meanwhile, this replica reports that the first dot is durable.

@@ -146,7 +146,7 @@ fn a_key_with_a_former_label_is_complete_only_if_its_table_is_trusted() {
     two.write(write("k", 2, Some("b"), &[], 0));
     let (writer, vnode) = (&mut one.opened.writer, record().vnodes.vnode_of(stored("k").token()));
     writer.raise_floor(vnode, HybridTime::at(WallTime(1 << 30)));
-    writer.begin_era();
+    writer.lose_all();
     writer.trust_except(vnode, Placement::new(2).into());
     writer.commit().unwrap();
     assert_eq!(merged(&[one.freeze(), two.freeze()], 0).0["k"], ["a", "b"]);

@@ -196,6 +196,30 @@ fn an_older_copy_of_a_disk_is_detected_and_refilled() {
 }
 
 #[test]
+fn a_copy_that_lacks_a_single_write_is_detected_whoever_has_coordinated_it() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, table) = world(3, 3, policy);
+        world.crash(node(3), false);
+        for (coordinator, copied) in [(1, 2), (2, 2)] {
+            world.run_ms(1_300);
+            let (before, copy) = (world.core(node(copied)).incarnation(), world.copy(node(copied)));
+            world.put(node(coordinator), table, put("k", "new")).expect("two are up");
+            // The coordinator's own commit is reported after its answer to the client.
+            world.run_ms(5);
+            world.restore(node(copied), &copy);
+            world.start(node(copied));
+            world.run_until("it has ended its check", |world| {
+                world.core(node(copied)).incarnation().is_some()
+            });
+            assert!(world.core(node(copied)).incarnation() > before, "{policy:?} at {coordinator}");
+            world.start(node(3));
+            world.run_until("the node is refilled", |world| is_filled(world, node(copied)));
+            world.crash(node(3), false);
+        }
+    }
+}
+
+#[test]
 fn an_older_copy_that_was_started_several_times_alone_is_still_detected() {
     let (mut world, table) = world(4, 3, ConflictPolicy::Latest);
     let copy = world.copy(node(1));

@@ -1,5 +1,7 @@
 //! Refilling: a replica that has lost writes counts again only after it has merged the data of enough other replicas.
 
+use quoit_protocol::members::{ChangeMembers, MembersChange};
+use quoit_protocol::{AskLosses, ClientResponse};
 use quoit_ring::{ConflictPolicy, Level, TableId, TableOptions};
 
 use crate::world::{POLICIES, Put, World, node, options, put, repair_often, values};
@@ -212,4 +214,65 @@ fn two_replicas_that_have_lost_writes_do_not_refill_each_other() {
     world.run_ms(30_000);
     assert_eq!((world.distrusted(node(2)), world.distrusted(node(3))), (8, 8));
     world.end();
+}
+
+/// Damages a key at some of its three replicas, and lets these find that out.
+fn with_damage(policy: ConflictPolicy, damaged: &[u64]) -> (World, TableId) {
+    let (mut world, table) = world(4, options(policy));
+    for key in ["k", "other"] {
+        world.put(node(1), table, put(key, "v")).expect("all are up");
+    }
+    world.run_ms(100);
+    damaged.iter().for_each(|id| world.damage(node(*id), table, "k"));
+    damaged.iter().for_each(|id| drop(world.get(node(*id), table, "k")));
+    world.run_ms(10_000);
+    let advice = format!("`quoit repair accept-loss --node n{} --all`", damaged[0]);
+    assert!(world.status(node(damaged[0])).problems.join("; ").contains(&advice), "{policy}");
+    (world, table)
+}
+
+#[test]
+fn a_key_with_one_intact_copy_is_rebuilt_at_any_time_after_its_loss_was_accepted() {
+    for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, table) = with_damage(policy, &[1, 2]);
+        let ClientResponse::Losses(found) = world.ask(node(1), AskLosses { vnode: None }) else {
+            panic!("no report")
+        };
+        world.crash(node(3), false);
+        let change = MembersChange::AcceptLoss(found.losses);
+        world.ask(node(1), ChangeMembers { change, deadline_ms: 5_000 });
+        // The restart empties the list of damaged keys.
+        world.crash(node(1), false);
+        world.start(node(1));
+        world.run_ms(60_000);
+        assert_eq!(world.stored(node(1), table, "k"), None, "the intact copy is only away");
+        world.start(node(3));
+        world.run_until("the loss has ended", |it| it.record(node(1)).layout().losses.is_empty());
+        world.run_ms(5_000);
+        for id in [1, 2] {
+            assert!(
+                world.stored(node(id), table, "k").is_some_and(|it| !it.is_empty()),
+                "{policy}"
+            );
+        }
+        world.crash(node(3), false);
+        assert_eq!(world.read(node(1), table, "k"), ["v"], "{policy}");
+        world.end();
+    }
+}
+
+#[test]
+fn a_key_without_an_intact_copy_is_absent_only_after_its_loss_was_accepted() {
+    for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {
+        let (mut world, table) = with_damage(policy, &[1, 2, 3]);
+        world.get(node(1), table, "k").expect_err("no replica can read it");
+        for id in 1..=3 {
+            world.accept_loss(node(id));
+            world.run_ms(3_000);
+        }
+        assert_eq!(world.read(node(1), table, "k"), [""; 0], "{policy}");
+        assert_eq!(world.read(node(1), table, "other"), ["v"]);
+        assert_eq!(world.record(node(1)).layout().losses, []);
+        world.end();
+    }
 }

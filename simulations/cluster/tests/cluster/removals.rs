@@ -134,10 +134,8 @@ fn a_datacenter_that_was_leaving_gets_its_seats_back_when_the_other_one_is_lost(
 #[test]
 fn an_accepted_loss_survives_a_restart_of_the_learner() {
     let (mut world, _) = with_removed_member();
-    // No move can end meanwhile, because the learners cannot reach the voters.
-    (1..=3).for_each(|id| world.isolate(node(id)));
     accept_losses(&mut world, &[1, 2, 3]);
-    world.run_ms(100);
+    assert!(!world.record(node(1)).layout().moves.is_empty());
     (1..=3).for_each(|id| world.crash(node(id), true));
     world.recover_all();
     world.crash(node(4), false);

@@ -112,7 +112,7 @@ fn a_damaged_key_delays_the_removal_of_dead_members_only_until_the_loss_is_accep
                 lost.iter().copied().map(node).map(Staged::Remove).collect(),
             );
             world.run_ms(20_000);
-            assert!(waits(&world).contains("what is left of damaged keys"), "{}", waits(&world));
+            assert!(waits(&world).contains("to go on with what is left"), "{}", waits(&world));
             accept_losses(&mut world, &left);
             check_end(&mut world, left[0]);
             assert_eq!(world.read(node(left[0]), table, key), ["v"]);

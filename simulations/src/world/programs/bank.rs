@@ -213,10 +213,12 @@ fn restores_since(
     Some(later.map(|it| it.id).collect())
 }
 
-/// Whether a loss has ended this history. An operator accepts a loss for all tables with the same replicas, also for intact ones.
+/// Whether a loss has broken this history. An operator accepts a loss for all tables with the same replicas, also for intact ones.
 fn is_interrupted(world: &World, history: TableId) -> bool {
     let record = world.newest_record();
-    (world.ledger.has_loss || recovery::count(record) > 0) && record.has_dropped(history)
+    let mut histories = record.tables.iter().filter_map(|it| it.history());
+    (world.ledger.has_loss || recovery::count(record) > 0)
+        && histories.all(|it| it.id != history || it.breaks.base() > 0)
 }
 
 fn line<'a>(world: &'a World, table: TableId, key: &'static str) -> Option<&'a Line> {

@@ -207,6 +207,7 @@ impl User {
             cached_keys_max,
             collect_s: self.below(3),
             patience_s: 8,
+            salvages: false,
         };
         let device = self.volumes.open(name, true, tuning).await?;
         let (running, working) = (pin!(device.run()), pin!(work(&device)));

@@ -1,11 +1,11 @@
-//! Restores of volumes that stop, and the cost of empty space.
+//! Restores of volumes that stop, accepted losses, and the cost of empty space.
 
 use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use quoit_protocol::Limits;
-use quoit_ring::{Companion, VnodeIndex};
+use quoit_ring::{Companion, Epoch, Gap, Table, VnodeIndex};
 use quoit_volumes::{Content, Device, Error, REGION_BYTES, Restoration, Stretch, Tuning, Volumes};
 
 use super::{DAY_MS, Memory, TABLE, record, wait};
@@ -13,7 +13,8 @@ use super::{DAY_MS, Memory, TABLE, record, wait};
 const SIZE: u64 = 64 << 30;
 
 fn volumes_in(memory: &Arc<Memory>) -> Volumes {
-    Volumes::new(memory.clone(), TABLE, &record())
+    let record = memory.state().record.clone();
+    Volumes::new(memory.clone(), TABLE, &record)
 }
 
 fn open(memory: &Arc<Memory>) -> Device {
@@ -189,4 +190,90 @@ fn a_read_of_4_kib_moves_less_than_16() {
     memory.state().got_bytes = 0;
     assert_eq!(wait(reader.read(8_704, 4_096)).unwrap().concat(), bytes[8_704..][..4_096]);
     assert!((4_096..=16 << 10).contains(&memory.state().got_bytes));
+}
+
+/// Deletes the keys of a partition, and notes that in the record as an accepted loss does.
+fn lose(memory: &Memory, partition: &[u8]) {
+    let state = &mut *memory.state();
+    state.rows.retain(|(_, key), _| key.partition != partition);
+    let record = &mut state.record;
+    let gap = Gap::new(Epoch(record.epoch.0 + 1), record.vnodes, &[], &[record.token(partition)]);
+    record.epoch = gap.epoch;
+    let mut table = record.tables.pop().unwrap_or(Table::new(TABLE, "disk", Default::default()));
+    table.gaps.push(gap);
+    record.tables.push(table);
+}
+
+/// The first byte of a sector in a region.
+fn byte_at(device: &Device, region: u64, sector: u64) -> Result<u8, Error> {
+    Ok(wait(device.read(region * REGION_BYTES + sector * 512, 512))?[0][0])
+}
+
+#[test]
+fn a_lost_region_answers_with_an_error_until_it_is_written_again() {
+    let memory = with_pieces(3);
+    let volumes = volumes_in(&memory);
+    wait(volumes.snapshot("disk", "before")).unwrap();
+    let earlier = open(&memory);
+    lose(&memory, &1_u32.to_be_bytes());
+    assert_eq!(byte_at(&earlier, 1, 0), Err(Error::Interrupted));
+
+    let device = open(&memory);
+    assert_eq!(
+        [0, 1, 2, 3].map(|it| byte_at(&device, it, 0)),
+        [Ok(1), Err(Error::Lost), Ok(1), Ok(0)]
+    );
+    // A copy that skips holes must meet the error too.
+    let stretches = wait(device.stretches(REGION_BYTES, REGION_BYTES)).unwrap();
+    assert_eq!(stretches, [Stretch { bytes: REGION_BYTES, is_hole: false }]);
+    wait(device.write(REGION_BYTES, &[2; 512], false)).unwrap();
+    wait(device.write_zeros(REGION_BYTES + 512, 512, false)).unwrap();
+    close(&device);
+    wait(volumes.collect()).unwrap();
+    wait(volumes.clone_image("disk", "clone")).unwrap();
+    wait(volumes.create("new", SIZE)).unwrap();
+    let sectors = |name, salvages| {
+        let tuning = Tuning { salvages, ..Tuning::of(&Limits::default()) };
+        let device = wait(volumes.open(name, true, tuning)).unwrap();
+        [0, 1, 2].map(|sector| byte_at(&device, 1, sector).ok())
+    };
+    assert_eq!(["disk", "clone"].map(|it| sectors(it, false)), [[Some(2), Some(0), None]; 2]);
+    assert_eq!((sectors("disk@before", false), sectors("new", false)), ([None; 3], [Some(0); 3]));
+    assert_eq!(sectors("disk", true), [Some(2), Some(0), Some(0)]);
+
+    lose(&memory, &2_u32.to_be_bytes());
+    assert_eq!(sectors("disk", false), [Some(2), Some(0), None]);
+}
+
+#[test]
+fn a_lost_cut_concerns_all_regions() {
+    let memory = with_pieces(2);
+    lose(&memory, b"cut/2");
+    for _ in 0..2 {
+        assert_eq!(
+            [0, 1].map(|it| byte_at(&open(&memory), it, 0)),
+            [const { Err(Error::Lost) }; 2]
+        );
+    }
+}
+
+#[test]
+fn a_backup_from_after_a_loss_has_the_same_errors_and_one_from_before_has_none() {
+    let (backup, target) = (with_pieces(2), with_pieces(1));
+    lose(&backup, &1_u32.to_be_bytes());
+    let restore = wait(Restoration::begin(
+        &volumes_in(&backup),
+        volumes_in(&target),
+        ("disk", "disk"),
+        false,
+    ))
+    .unwrap();
+    for (key, piece) in backup.state().live(Companion::Pieces.of(TABLE)) {
+        wait(restore.copy(key, piece.value.clone())).unwrap();
+    }
+    wait(restore.finish()).unwrap();
+    assert_eq!([0, 1].map(|it| byte_at(&open(&target), it, 0)), [Ok(1), Err(Error::Lost)]);
+
+    wait(begin_restore(&backup).finish()).unwrap();
+    assert_eq!([1, 3].map(|it| byte_at(&open(&backup), it, 0)), [Ok(1), Ok(0)]);
 }

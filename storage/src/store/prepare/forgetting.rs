@@ -4,14 +4,14 @@ use quoit_ring::{Placement, VnodeIndex};
 
 use super::{Held, NewState, UNREADABLE, Writer};
 use crate::layout::StoredKey;
-use crate::store::Distrust;
+use crate::store::Scope;
 use crate::version::SiblingSet;
 
 impl Writer {
     /// Whether the data of a virtual node may be deleted. Not while it is trusted: if this node became an owner again, it would
     /// report the deleted keys as absent.
     pub(in crate::store) fn may_forget(&self, vnode: VnodeIndex) -> bool {
-        self.pending_vnodes().distrust(vnode) == Some(Distrust::All)
+        self.pending_vnodes().list.is_disowned(vnode, Scope::All)
     }
 
     /// Deletes a key with its values and derived entries, or a single such entry, with the next commit.

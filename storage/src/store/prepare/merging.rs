@@ -27,6 +27,8 @@ pub(super) struct Incoming<'a> {
     pub(super) floor: HybridTime,
     /// The virtual node is distrusted here, so the key may hold pairs from replicas that may have lost writes.
     pub(super) is_refilled: bool,
+    /// The replica has lost no state of a `register` table in the virtual node.
+    pub(super) has_all_states: bool,
 }
 
 impl Incoming<'_> {
@@ -134,8 +136,7 @@ impl Writer {
             return false;
         }
         let new = merged.ballot().filter(|ballot| !held.set.holds(*ballot));
-        let is_complete = !incoming.is_refilled || self.pending_vnodes().has_only_lost_power(key);
-        new.is_some_and(|ballot| self.promises.forbid_merge(key, ballot, is_complete))
+        new.is_some_and(|ballot| self.promises.forbid_merge(key, ballot, incoming.has_all_states))
     }
 
     /// Whether all writes whose values are lost here are so old that the replicas of the rebuild know their fate. A

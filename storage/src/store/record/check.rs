@@ -21,10 +21,9 @@ pub(crate) fn check_record(payload: &Bytes) {
             out.freeze()
         }
         Record::Lease(lease) => lease_record(*lease),
-        Record::Era(era) => era_record(*era),
-        Record::Distrust(era, vnodes) => distrust_record(*era, vnodes),
+        Record::Era(_) | Record::LostKeys => return,
+        Record::Distrust(new) => distrust_record(new),
         Record::Trust(era, vnode, except) => trust_record(*era, *vnode, *except),
-        Record::LostKeys(era, vnode, keys) => lost_keys_record(*era, *vnode, keys),
         Record::Floor(vnode, floor) => floor_record(*vnode, *floor),
         Record::Count(step) => count_record(step),
         Record::Ingested(keys) => super::ingested_record(keys.iter()),

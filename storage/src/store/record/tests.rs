@@ -16,6 +16,10 @@ fn record_of(change: &DigestChange, is_gone: bool) -> KeyRecord {
     KeyRecord::new(&key(), change, standing, &SiblingSet::default(), is_gone, &mut BytesMut::new())
 }
 
+fn new_era(vnodes: Vec<VnodeIndex>) -> NewEra {
+    NewEra { era: Era(5), vnodes, cause: Cause::Lost, scope: Scope::All, keys: None }
+}
+
 #[test]
 fn a_record_reads_back_as_it_was_laid_out() {
     let bucket = |end, digest, pairs| BucketDelta { end: HybridTime(end), digest, pairs };
@@ -44,20 +48,26 @@ fn records_without_a_key_have_fixed_bytes_and_are_recognised_by_their_length() {
     let partly = PlacementSet::of([3, 1].map(Placement::new)).expect("two");
     let floor = Record::Floor(VnodeIndex(6), HybridTime(5));
     let range = Bytes::from_static(b"a")..Bytes::from_static(b"b");
-    let lost = KeyRanges::default().with(&[range], &Bytes::new(), None);
-    let some = [VnodeIndex(3), VnodeIndex(6)];
+    let lost = KeyRanges::of([range]);
+    let some = new_era(vec![VnodeIndex(3), VnodeIndex(6)]);
+    let scope = Scope::Of(partly);
+    let keyed =
+        NewEra { cause: Cause::Learning, scope, keys: Some(lost), ..new_era(vec![VnodeIndex(6)]) };
     let cases: [(Bytes, Record, DamagedRecord, &[u8]); 7] = [
         (
-            distrust_record(Era(5), &some),
-            Record::Distrust(Era(5), some.to_vec()),
+            distrust_record(&some),
+            Record::Distrust(some),
             DamagedRecord::Unknown,
             &[11, 5, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 6, 0, 0, 0],
         ),
         (
-            lost_keys_record(Era(5), VnodeIndex(6), &lost),
-            Record::LostKeys(Era(5), VnodeIndex(6), lost),
+            distrust_record(&keyed),
+            Record::Distrust(keyed),
             DamagedRecord::Unknown,
-            &[10, 5, 0, 0, 0, 6, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 97, 1, 0, 0, 0, 98],
+            &[
+                11, 5, 0, 0, 0, 1, 0, 0, 0, 1, 3, 0, 0, 2, 0, 0, 0, 6, 0, 0, 0, 1, 0, 0, 0, 1, 0,
+                0, 0, 97, 1, 0, 0, 0, 98,
+            ],
         ),
         (
             floor_record(VnodeIndex(6), HybridTime(5)),
@@ -71,7 +81,12 @@ fn records_without_a_key_have_fixed_bytes_and_are_recognised_by_their_length() {
             DamagedRecord::Lease,
             &[2, 4, 0, 0, 0, 0, 0, 0, 0],
         ),
-        (era_record(Era(5)), Record::Era(Era(5)), DamagedRecord::Unknown, &[6, 5, 0, 0, 0]),
+        (
+            Bytes::from_static(&[6, 5, 0, 0, 0]),
+            Record::Era(Era(5)),
+            DamagedRecord::Unknown,
+            &[6, 5, 0, 0, 0],
+        ),
         (
             trust_record(Era(5), VnodeIndex(6), PlacementSet::EMPTY),
             trust,
@@ -88,7 +103,9 @@ fn records_without_a_key_have_fixed_bytes_and_are_recognised_by_their_length() {
     for (bytes, record, about, golden) in cases {
         assert_eq!(&bytes[..], golden);
         for length in 0..bytes.len() {
-            assert_eq!(Record::read(&bytes.slice(..length)), None);
+            // Without its ranges, a record distrusts all keys.
+            let is_wider = |it: &Record| matches!(it, Record::Distrust(new) if new.keys.is_none() && length == 21);
+            assert_eq!(Record::read(&bytes.slice(..length)).filter(|it| !is_wider(it)), None);
         }
         assert_eq!(Record::read(&[golden, &[0]].concat().into()), None);
         for byte in 0..bytes.len() {
@@ -161,7 +178,7 @@ fn a_record_of_distrust_has_each_virtual_node_once_and_at_least_one() {
     }
     for vnodes in 1..=8 {
         let vnodes: Vec<_> = (0..vnodes).map(VnodeIndex).collect();
-        let record = distrust_record(Era(1), &vnodes);
+        let record = distrust_record(&new_era(vnodes));
         assert_eq!(DamagedRecord::read(&record), DamagedRecord::Unknown, "as long as no other");
     }
 }

@@ -63,7 +63,7 @@ impl Rig {
     }
 
     fn hand_over(&mut self, vnode: VnodeIndex) -> Unwanted {
-        self.writer.distrust(&[vnode]);
+        self.writer.distrust(&[vnode], Cause::Learning, Scope::All);
         self.writer.commit().unwrap();
         all_but(&BOTH, &[vnode])
     }
@@ -354,7 +354,7 @@ proptest! {
 fn one_step_cleans_adjacent_virtual_nodes_and_stops_before_a_wanted_one() {
     let mut rig = filled(false);
     let vnodes = [0, 1, 3].map(VnodeIndex);
-    rig.writer.distrust(&vnodes);
+    rig.writer.distrust(&vnodes, Cause::Learning, Scope::All);
     rig.writer.commit().unwrap();
     rig.writer.clean(all_but(&BOTH, &vnodes), CleanupPosition::Vnodes(Bytes::new())).unwrap();
     rig.writer.commit().unwrap();

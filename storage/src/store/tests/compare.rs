@@ -62,7 +62,7 @@ fn roots_differ_where_the_pairs_do_and_nowhere_else() {
     assert!(compared.distrusted.is_empty());
     // Roots under different floors cannot be compared.
     a.writer.raise_floor(VnodeIndex(3), HybridTime(9));
-    a.writer.begin_era();
+    a.writer.lose_all();
     a.writer.commit().unwrap();
     let compared = a.writer.compare_roots(N, &all, &b.writer.roots(N, &all));
     assert_eq!(compared.differ, [(0, HybridTime::ZERO), (3, HybridTime(9))]);
@@ -159,7 +159,7 @@ fn a_marked_key_differs_from_a_complete_one_and_is_reported() {
 #[test]
 fn distrust_is_reported_for_the_virtual_node_and_not_for_its_keys() {
     let (a, mut b) = two();
-    b.writer.begin_era();
+    b.writer.lose_all();
     b.writer.commit().unwrap();
     let survey = a.reader.survey(&whole_vnode(0), 100);
     let found = b.reader.reconcile(&whole_vnode(0), &items_of(&survey), 100, 1 << 20);
@@ -189,7 +189,7 @@ fn a_row_that_is_gathered_after_a_loss_is_not_complete() {
     rig.apply(out_of_line::write_long(&key, VersionVector::default(), 1, 1));
     let keys = [key];
     assert!(rig.reader.gather_keys(&keys, usize::MAX).2);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().expect("the disk works");
     let (_, rows, is_complete) = rig.reader.gather_keys(&keys, usize::MAX);
     assert_eq!((rows.len(), is_complete), (1, false));

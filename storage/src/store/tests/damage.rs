@@ -357,7 +357,7 @@ fn data_of_a_newer_program_is_refused_and_not_treated_as_damage() {
 
     let (disk, tables) = rig.copy_killed();
     let other_format = crate::small_file::SmallFile::new(Arc::new(disk.clone()), CHECKPOINT_FILE);
-    for other in [CHECKPOINT_FORMAT_WHOLE - 1, CHECKPOINT_FORMAT + 1] {
+    for other in [3, CHECKPOINT_FORMAT + 1] {
         other_format.save(&[other; 50]).unwrap();
         let refused = try_open(&disk, &tables, &options(), None).err();
         let known = CHECKPOINT_FORMAT;

@@ -144,7 +144,7 @@ fn entries_come_and_go_with_their_states_and_count_nowhere_else() {
     rig.check_digests(&page.iter().map(set_of).collect());
 
     rig.apply(mutation(&item(1), Change::Drop));
-    rig.writer.distrust(&[VnodeIndex(0)]);
+    rig.writer.distrust(&[VnodeIndex(0)], Cause::Learning, Scope::All);
     rig.writer.forget(&item(2)).unwrap();
     rig.writer.commit().unwrap();
     assert_eq!((derived_entries(&rig), rows(&rig)), (0, None));

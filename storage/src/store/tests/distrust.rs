@@ -31,7 +31,7 @@ fn after_the_loss_of_the_tables_every_key_is_unreadable_even_absent_ones() {
     }
     assert_eq!(rig.reader.page(TableId(1), PageRange::ALL, 9, 1 << 20, false), None);
     assert_eq!(rig.reader.figures().distrusted, VNODES);
-    let all: Vec<_> = (0..VNODES).map(|vnode| (VnodeIndex(vnode), Distrust::All)).collect();
+    let all: Vec<_> = (0..VNODES).map(|vnode| (VnodeIndex(vnode), Scope::All)).collect();
     assert_eq!(rig.reader.distrusted(), all);
     assert_eq!(rig.reader.figures().unreadable, KEYS);
     assert_eq!(rig.writer.lease(), HybridTime(99));
@@ -72,7 +72,7 @@ fn distrust_is_raised_once_and_ends_key_by_key() {
 #[test]
 fn merges_into_a_distrusted_virtual_node_are_stored_and_do_not_count() {
     let mut rig = Rig::new(2);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     for number in 0..KEYS {
         let key = key(number);
         let merged = rig.apply(merge(&key, set(&key, 5, "new")));
@@ -234,7 +234,7 @@ fn a_virtual_node_is_trusted_again_as_a_whole_through_crashes_and_flushes() {
         for number in [0, 2, 3] {
             rig.apply(write(&key(number), 1, "old"));
         }
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         assert!(rig.writer.has_prepared());
         assert_eq!(readable(&rig), [true; KEYS as usize], "it is not committed");
         rig.writer.commit().unwrap();
@@ -291,7 +291,7 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
         for number in [2, 3] {
             rig.apply(write(&key(number), 1, "old"));
         }
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         let others = PlacementSet::of([1].map(Placement::new)).unwrap();
         rig.writer.trust_except(VnodeIndex(1), others);
         rig.writer.commit().unwrap();
@@ -318,7 +318,7 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
                     .is_some()
             };
             assert!(page(&three, 1) && !page(&one, 2) && !page(&rig.reader, 1));
-            assert_eq!(rig.reader.distrusted()[1], (VnodeIndex(1), Distrust::Of(others)));
+            assert_eq!(rig.reader.distrusted()[1], (VnodeIndex(1), Scope::Of(others)));
             let is_trusted = |n| !rig.writer.vnodes.is_distrusted(VnodeIndex(1), Some(n));
             assert!(is_trusted(Placement::new(3)) && !is_trusted(Placement::new(1)));
             if flush {
@@ -339,32 +339,38 @@ fn a_virtual_node_may_be_trusted_for_some_tables_and_not_for_others() {
     }
 }
 
-/// A checkpoint uses a new format only if it needs one, so that earlier programs can read the others.
 #[test]
-fn a_checkpoint_has_the_former_format_where_no_virtual_node_is_distrusted_for_some_tables() {
+fn checkpoints_of_earlier_formats_keep_their_distrust_and_their_ranges_of_keys() {
     let mut rig = Rig::new(2);
-    rig.writer.begin_era();
-    rig.writer.trust(VnodeIndex(0));
+    let (range, one) = (key(0).bytes().clone()..key(0).bytes().clone(), Placement::new(1));
+    let range = range.start..[&range.end[..], &[0]].concat().into();
+    rig.writer.distrust_ranges(std::slice::from_ref(&range));
+    let vnode = rig.options.vnodes.vnode_of(key(0).token());
+    rig.writer.trust_except(vnode, one.into());
     rig.writer.commit().unwrap();
-    let format = |rig: &Rig| rig.writer.checkpoint(Sequence(1)).encode()[0];
-    assert_eq!(format(&rig), CHECKPOINT_FORMAT_WHOLE);
-    rig.writer.trust_except(VnodeIndex(1), PlacementSet::of([1].map(Placement::new)).unwrap());
-    rig.writer.commit().unwrap();
-    assert_eq!(format(&rig), CHECKPOINT_FORMAT_PARTLY);
     let checkpoint = rig.writer.checkpoint(Sequence(1));
-    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
+    let bytes = checkpoint.encode();
+    assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint.clone()));
+
+    let mut earlier = bytes::BytesMut::from(&[6, 1, 0, 0, 0][..]);
+    earlier.extend(vnode.0.to_le_bytes());
+    crate::store::lost_keys::KeyRanges::of([range]).encode_into(&mut earlier);
+    earlier.extend([&[5], &bytes[1..26]].concat());
+    checkpoint.vnodes.encode_summary(&mut earlier);
+    earlier.extend(checkpoint.digests.encode());
+    assert_eq!(Checkpoint::decode(&earlier), Ok(checkpoint));
 }
 
 #[test]
 fn a_new_era_distrusts_all_virtual_nodes_and_all_rebuilt_keys() {
     let mut rig = Rig::new(2);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.apply(rebuild(&key(0), set(&key(0), 1, "rebuilt")));
     rig.writer.trust(vnode_of(&key(2)));
     rig.apply(write(&key(2), 2, "written"));
     // Later mutations of a batch see earlier changes of the virtual nodes.
     assert_eq!(readable(&rig), [true, false, true, true, true, true, false]);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     assert_eq!(rig.writer.prepare(write(&key(2), 3, "no")), MutationOutcome::Incomplete);
     rig.apply(rebuild(&key(6), set(&key(6), 4, "rebuilt")));
     let expected = [false, false, false, false, false, false, true];
@@ -380,7 +386,7 @@ fn an_era_whose_batch_was_not_committed_has_not_begun() {
     rig.apply(write(&key(0), 1, "old"));
     rig.disk.limit(Some(rig.disk.used_bytes()));
     while !matches!(rig.writer.commit(), Err(CommitError::Full(_))) {
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         rig.writer.prepare(merge(&key(1), set(&key(1), 1, &"x".repeat(3_000))));
         rig.writer.trust(VnodeIndex(0));
     }
@@ -424,7 +430,7 @@ fn eras_in_the_log_do_not_end_the_distrust_after_a_loss_of_the_tables() {
     rig.flush();
     rig.apply(write(&key(0), 2, "checkpointed"));
     rig.flush();
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     for vnode in 0..VNODES {
         rig.writer.trust(VnodeIndex(vnode));
     }
@@ -448,7 +454,7 @@ fn eras_in_the_log_do_not_end_the_distrust_after_a_loss_of_the_tables() {
 #[test]
 fn a_damaged_end_of_distrust_leaves_the_virtual_node_distrusted() {
     let mut rig = Rig::new(2);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().unwrap();
     for vnode in [1, 2] {
         rig.writer.trust(VnodeIndex(vnode));
@@ -471,7 +477,7 @@ fn a_damaged_end_of_distrust_leaves_the_virtual_node_distrusted() {
 fn a_store_of_another_ring_is_refused_where_its_virtual_nodes_differ() {
     let mut rig = Rig::new(2);
     rig.apply(write(&key(0), 1, "value"));
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.trust(VnodeIndex(0));
     rig.writer.commit().unwrap();
     rig.flush();

@@ -236,7 +236,7 @@ fn an_incomplete_key_accepts_possibly_deleted_pairs_only_from_complete_replicas(
 fn a_distrusted_virtual_node_accepts_pairs_below_the_floor_from_complete_replicas() {
     let (key, mut rig) = (siblings_key(), Rig::new(1));
     rig.raise_floor(10);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     let whole = SiblingSet::of(version(&key, 9, 1, "live elsewhere"));
     assert_eq!(
         rig.apply(merge_under(&key, whole.clone(), 10)),
@@ -349,7 +349,7 @@ fn a_rebuild_uses_the_floor_of_its_sources() {
     for key in [latest_key(), siblings_key()] {
         let mut rig = Rig::new(1);
         rig.apply(merge(&key, set(&key, 5, "deleted since")));
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         rig.writer.commit().unwrap();
         assert_eq!(rig.read(&key), Found::Unreadable);
         let (set, authority) = (SiblingSet::default(), Some(HybridTime(10)));
@@ -359,7 +359,7 @@ fn a_rebuild_uses_the_floor_of_its_sources() {
         // Without a floor in the message, the base of the set decides.
         let mut rig = Rig::new(1);
         rig.apply(merge(&key, self::set(&key, 5, "deleted since")));
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         rig.writer.commit().unwrap();
         let set = SiblingSet::default().with_base(HybridTime(10));
         assert!(matches!(rig.apply(self::rebuild(&key, set)), MutationOutcome::Merged(_)));

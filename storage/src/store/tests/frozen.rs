@@ -117,7 +117,7 @@ fn missing_pairs_of_an_incomplete_replica_do_not_count_as_deleted() {
         lost.writer.raise_floor(vnode, HybridTime(BUCKET));
     }
     lost.writer.commit().unwrap();
-    lost.writer.begin_era();
+    lost.writer.lose_all();
     lost.writer.commit().unwrap();
     let (whole, lost) = (whole.freeze(), lost.freeze());
     assert!(!lost.is_trusted(options().vnodes.vnode_of(key.token()), placement(&key)));

@@ -152,7 +152,7 @@ fn no_new_value_takes_the_reserve_whoever_sends_it() {
     let hint = Hint { kind: HintKind::Reference, target: primary, time, key: key.clone() };
     assert_eq!(rig.writer.change_hints([&hint], []), Err(NO_ROOM));
     assert!(!rig.writer.has_prepared());
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     assert_eq!(rig.writer.learn(new()), refused);
 }
 

@@ -117,7 +117,7 @@ fn uncommitted_writes_leave_no_heads() {
 fn heads_are_not_used_in_a_distrusted_virtual_node() {
     let mut rig = Rig::new(6);
     rig.apply(write(&key(0), 5, "value"));
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().unwrap();
     assert_eq!(rig.apply(write_over(&key(0), 6, "no", 5)), MutationOutcome::Incomplete);
 }

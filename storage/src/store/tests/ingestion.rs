@@ -15,7 +15,7 @@ fn distrusted(seed: u64, memory_bytes_max: u64) -> Rig {
         rig.flush();
         rig.maintainer.compact().unwrap();
     }
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().unwrap();
     rig
 }
@@ -69,7 +69,7 @@ fn digests_and_trusted_rows_are_right_after_any_crash() {
                 5 => copy(&mut rig, &key, time, Saving::Usual),
                 6 => drop(rig.writer.prepare(mutation(&key, Change::Drop))),
                 7 => rig.writer.trust(vnode),
-                8 => rig.writer.distrust(&[vnode]),
+                8 => _ = rig.writer.distrust(&[vnode], Cause::Learning, Scope::All),
                 9 => rig.maintainer.flush().unwrap(),
                 // The files are then ahead of the checkpoint.
                 10 => drop(rig.writer.engine.flush()),

@@ -167,7 +167,7 @@ fn a_read_that_overlaps_one_era_after_the_other_ends_and_trusts_nothing() {
     rig.apply(write(&near(0), 1, "one"));
     let reader = rig.reader.clone();
     let writer = move |_| {
-        rig.writer.distrust(&[VnodeIndex(5)]);
+        rig.writer.distrust(&[VnodeIndex(5)], Cause::Learning, Scope::All);
         rig.writer.commit().unwrap();
     };
     let read = || (reader.read(&near(0)), reader.survey(&whole_vnode(), 9).is_trusted);

@@ -65,7 +65,7 @@ fn a_key_with_a_former_label_is_trusted_only_with_its_table() {
     let mut rig = Rig::new(1);
     let (key, former) = (key(0), Placement::new(2));
     rig.apply(Mutation { placement: former, ..write(&key, 1, "value") });
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.trust_except(options().vnodes.vnode_of(key.token()), placement(&key).into());
     rig.writer.commit().unwrap();
     let reader = rig.reader.for_placement(placement(&key));

@@ -36,10 +36,10 @@ fn a_loss_distrusts_its_own_virtual_node_and_no_other() {
             };
             assert_eq!(rig.read(&key(number)), expected, "{number}");
         }
-        assert_eq!(rig.reader.distrusted(), [(VnodeIndex(1), Distrust::All)]);
+        assert_eq!(rig.reader.distrusted(), [(VnodeIndex(1), Scope::All)]);
     };
     check(&rig);
-    assert_eq!(rig.reader.take_loss(), Some(rig.reader.distrusted()));
+    assert_eq!(rig.reader.take_loss(), Some(rig.reader.distrust_list()));
     assert_eq!(rig.reader.take_loss(), None, "it is reported once");
     let mut rig = rig.crash();
     check(&rig);
@@ -56,7 +56,7 @@ fn a_later_loss_does_not_end_the_distrust_after_an_earlier_one() {
     rig.writer.trust_except(VnodeIndex(1), left);
     rig.writer.commit().unwrap();
     give_up(&mut rig, 6);
-    let both = [(VnodeIndex(1), Distrust::Of(left)), (VnodeIndex(2), Distrust::All)];
+    let both = [(VnodeIndex(1), Scope::Of(left)), (VnodeIndex(2), Scope::All)];
     assert_eq!(rig.reader.distrusted(), both);
     assert_eq!(rig.crash().reader.distrusted(), both);
 }
@@ -115,7 +115,7 @@ fn tables_with_one_replica_refuse_only_the_keys_that_may_be_lost() {
     rig.writer.trust(VnodeIndex(1));
     rig.writer.commit().unwrap();
     assert!(matches!(rig.apply(write(&key(3), 9, "new")), MutationOutcome::Merged(_)));
-    assert_eq!(rig.writer.checkpoint(Sequence(1)).encode()[0], CHECKPOINT_FORMAT_WHOLE);
+    assert!(rig.reader.distrust_list().is_empty());
 }
 
 #[test]
@@ -151,12 +151,12 @@ fn a_loss_of_known_keys_does_not_limit_one_of_unknown_extent() {
         let mut rig = Rig::new(7);
         rig.apply(write(&key(5), 1, "old"));
         if is_first {
-            rig.writer.begin_era();
+            rig.writer.lose_all();
             rig.writer.commit().unwrap();
         }
         give_up(&mut rig, 3);
         if !is_first {
-            rig.writer.begin_era();
+            rig.writer.lose_all();
             rig.writer.commit().unwrap();
         }
         for _ in 0..2 {

@@ -16,7 +16,7 @@ fn filled() -> Rig {
 }
 
 fn distrust(rig: &mut Rig, vnode: VnodeIndex) {
-    rig.writer.distrust(&[vnode]);
+    rig.writer.distrust(&[vnode], Cause::Learning, Scope::All);
     rig.writer.commit().unwrap();
 }
 
@@ -29,15 +29,15 @@ fn unreadable(rig: &Rig) -> Vec<u64> {
 fn a_distrusted_virtual_node_leaves_the_others_as_they_are_through_crashes_and_flushes() {
     for flush in [false, true] {
         let mut rig = filled();
-        rig.writer.distrust(&[]);
+        rig.writer.distrust(&[], Cause::Learning, Scope::All);
         assert!(!rig.writer.has_prepared());
-        rig.writer.distrust(&[MOVED, MOVED]);
+        rig.writer.distrust(&[MOVED, MOVED], Cause::Learning, Scope::All);
         assert!(unreadable(&rig).is_empty(), "it is not committed");
         assert_eq!(rig.writer.prepare(write(&key(2), 9, "no")), MutationOutcome::Incomplete);
         rig.writer.commit().unwrap();
         for time in [9, 10] {
             assert_eq!(unreadable(&rig), [2, 3, 4, 5]);
-            assert_eq!(rig.reader.distrusted(), [(MOVED, Distrust::All)]);
+            assert_eq!(rig.reader.distrusted(), [(MOVED, Scope::All)]);
             assert!(matches!(rig.apply(write(&key(0), time, "yes")), MutationOutcome::Merged(_)));
             if flush {
                 rig.flush();
@@ -59,7 +59,7 @@ fn a_crash_at_any_moment_distrusts_no_other_virtual_node() {
         let (disk, tables) = rig.copy_killed();
         let mut opened = try_open(&disk, &tables, &rig.options, None).unwrap();
         disk.crash_after_operations(operations);
-        opened.writer.distrust(&[MOVED]);
+        opened.writer.distrust(&[MOVED], Cause::Learning, Scope::All);
         let is_done = opened.writer.commit().is_ok();
         disk.crash();
         let after = try_open(&disk, &tables, &rig.options, None).unwrap();
@@ -76,7 +76,13 @@ fn damage_at_any_byte_of_a_distrust_distrusts_everything() {
     let mut rig = filled();
     distrust(&mut rig, MOVED);
     rig.apply(write(&key(0), 5, "new"));
-    let record: Vec<u8> = [&[11, 1, 0, 0, 0, 1, 0, 0, 0][..], &[0; 8], &[1, 0, 0, 0]].concat();
+    let record: Vec<u8> = [
+        &[11, 1, 0, 0, 0, 1, 0, 0, 0][..],
+        &[0; 4],
+        &[Cause::Learning as u8, 0, 0, 0],
+        &[1, 0, 0, 0],
+    ]
+    .concat();
     for byte in 0..record.len() {
         let (disk, tables) = rig.copy_killed();
         let content = |path: &String| disk.content(path).unwrap();

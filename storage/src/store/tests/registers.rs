@@ -146,7 +146,11 @@ fn the_part_of_a_split_store_keeps_its_promises_and_its_distrust() {
     assert_eq!(rig.read(&register()), absent());
 
     let mut rig = Rig::new(1);
-    rig.writer.distrust(&[options().vnodes.vnode_of(register().token())]);
+    rig.writer.distrust(
+        &[options().vnodes.vnode_of(register().token())],
+        Cause::Learning,
+        Scope::All,
+    );
     rig.writer.commit().unwrap();
     let mut rig = rig.kill();
     rig.writer.keep_only(shard).unwrap();
@@ -212,6 +216,7 @@ fn a_node_that_has_lost_its_power_can_become_a_learner() {
         "the lease stands for the promises"
     );
     rig.writer.forget_promises(&[vnode()].into(), None);
+    rig.writer.distrust(&[vnode()], Cause::Learning, Scope::All);
     assert_eq!(copy(&mut rig), MutationOutcome::Incomplete);
 }
 
@@ -222,12 +227,17 @@ fn a_node_that_has_lost_its_power_can_learn_one_table_and_keeps_the_promises_of_
     promise(&mut rig, 1_000).unwrap();
     let mut rig = rig.crash();
     assert_eq!(rig.writer.begin_run(BootId(2)), Ok(true));
-    let mut copy_after_learning = |table| {
+    let mut copy_after_learning = |table, placement| {
         rig.writer.forget_promises(&[vnode()].into(), Some(table));
+        rig.writer.distrust(
+            &[vnode()],
+            Cause::Learning,
+            Scope::Of(Placement::new(placement).into()),
+        );
         rig.apply(merge_state(state(10, "old")))
     };
-    assert_eq!(copy_after_learning(TableId(99)), MutationOutcome::Blocked(register()));
-    assert_eq!(copy_after_learning(register().table()), MutationOutcome::Incomplete);
+    assert_eq!(copy_after_learning(TableId(99), 5), MutationOutcome::Blocked(register()));
+    assert_eq!(copy_after_learning(register().table(), 3), MutationOutcome::Incomplete);
 }
 
 #[test]
@@ -329,7 +339,7 @@ fn in_a_distrusted_virtual_node_states_are_stored_and_count_for_learners_only() 
     let mut rig = Rig::new(1);
     accept(&mut rig, state(10, "old"));
     rig.writer.mark_incomplete(register(), Placement::new(3)).unwrap();
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().unwrap();
     assert_eq!(promise(&mut rig, 20), Err(MutationOutcome::Incomplete));
     assert_eq!(accept(&mut rig, state(20, "stored")), MutationOutcome::Incomplete);
@@ -386,7 +396,7 @@ fn repair_stores_no_state_below_a_promise() {
 fn a_replica_that_is_refilled_copies_a_state_below_a_ballot_for_which_it_had_none() {
     for learns in [false, true] {
         let mut rig = Rig::new(1);
-        rig.writer.begin_era();
+        rig.writer.lose_all();
         rig.writer.commit().unwrap();
         let promised = rig.writer.promise(&register(), Placement::new(3), dot(30), false, learns);
         rig.writer.commit().unwrap();
@@ -411,7 +421,7 @@ fn after_a_restart_repair_stores_earlier_states_only_where_the_replica_is_refill
         accept(&mut rig, state(10, "old"));
         let mut rig = rig.kill();
         if is_refilled {
-            rig.writer.begin_era();
+            rig.writer.lose_all();
             rig.writer.commit().unwrap();
         }
         let missed = rig.apply(merge_state(state(20, "missed")));

@@ -10,6 +10,10 @@ fn rig(durability: Durability) -> Rig {
     Rig::with(1, StoreOptions { durability, ..options() })
 }
 
+fn is_only_unsynced(rig: &Rig, vnode: u32) -> bool {
+    rig.reader.distrust_list().is_only_unsynced(VnodeIndex(vnode), None)
+}
+
 #[test]
 fn another_boot_after_unsynced_writes_begins_an_era() {
     let mut rig = rig(Durability::Periodic);
@@ -22,91 +26,58 @@ fn another_boot_after_unsynced_writes_begins_an_era() {
     assert_eq!(rig.writer.begin_run(SECOND), Ok(true));
     assert_eq!(rig.read(&key(0)), Found::Unreadable);
     assert_eq!(rig.read(&key(1)), Found::Unreadable);
-    // Later starts know this too, until the replica is trusted again.
-    let mut rig = rig.kill();
-    assert_eq!(rig.writer.begin_run(SECOND), Ok(true));
-    for vnode in rig.writer.options.vnodes.all() {
-        rig.writer.trust(vnode);
-    }
-    rig.writer.commit().unwrap();
+    // Later starts know the cause too, until the replica is trusted again.
     let mut rig = rig.kill();
     assert_eq!(rig.writer.begin_run(SECOND), Ok(false));
+    assert!(is_only_unsynced(&rig, 0));
+    rig.writer.trust(VnodeIndex(0));
+    rig.writer.commit().unwrap();
+    assert!(!is_only_unsynced(&rig.kill(), 0));
 }
 
 #[test]
-fn another_loss_is_not_reported_as_a_power_failure() {
+fn another_loss_is_not_taken_for_a_power_failure() {
     let mut rig = rig(Durability::Periodic);
     rig.writer.begin_run(FIRST).unwrap();
-    rig.writer.begin_era();
+    rig.writer.distrust(&[VnodeIndex(0)], Cause::Lost, Scope::All);
     rig.writer.commit().unwrap();
     let mut rig = rig.crash();
-    assert_eq!(rig.writer.begin_run(SECOND), Ok(false), "more than the last writes is missing");
-    assert_eq!(rig.read(&key(0)), Found::Unreadable);
+    rig.writer.begin_run(SECOND).unwrap();
+    assert_eq!([0, 1].map(|vnode| is_only_unsynced(&rig, vnode)), [false, true]);
 }
 
 #[test]
-fn a_start_that_fails_at_any_point_does_not_change_the_kind_of_the_loss() {
+fn a_start_that_fails_at_any_point_does_not_change_the_cause() {
     for tables_lost in [None, Some("they are damaged".to_owned())] {
         for operations in 0.. {
             let mut rig = rig(Durability::Periodic);
             rig.writer.begin_run(FIRST).unwrap();
             let mut rig = rig.crash();
-            assert_eq!(rig.writer.begin_run(SECOND), Ok(true));
-            let mut rig = rig.crash();
             rig.disk.crash_after_operations(operations);
-            if rig.writer.begin_run(BootId(3)).is_ok() {
+            if rig.writer.begin_run(SECOND).is_ok() {
                 break;
             }
             rig.disk.crash();
             let mut rig =
                 try_open(&rig.disk, &rig.tables, &rig.options, tables_lost.clone()).unwrap();
-            let has_only_lost_power = rig.writer.begin_run(BootId(4));
-            assert_eq!(
-                has_only_lost_power,
-                Ok(tables_lost.is_none()),
-                "after {operations} operations"
-            );
+            rig.writer.begin_run(BootId(3)).unwrap();
+            assert_eq!(is_only_unsynced(&rig, 0), tables_lost.is_none(), "after {operations}");
         }
     }
 }
 
 #[test]
-fn a_virtual_node_that_was_handed_over_is_no_earlier_loss() {
-    let owns = |vnode: VnodeIndex| vnode != VnodeIndex(1);
+fn a_move_during_the_refill_does_not_change_the_cause_elsewhere() {
     let mut rig = rig(Durability::Periodic);
-    assert_eq!(rig.writer.begin_run_owning(FIRST, owns, |_| None), Ok(false));
-    rig.writer.distrust(&[VnodeIndex(1)]);
-    rig.apply(write(&key(0), 1, "one"));
+    rig.writer.begin_run(FIRST).unwrap();
     let mut rig = rig.crash();
-    assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(true));
-    for vnode in rig.writer.options.vnodes.all().filter(|vnode| owns(*vnode)) {
-        rig.writer.trust(vnode);
-    }
+    rig.writer.begin_run(SECOND).unwrap();
+    assert!(!rig.writer.may_forget(VnodeIndex(1)), "its states of `register` tables still count");
+    rig.writer.distrust(&[VnodeIndex(1)], Cause::HandedOver, Scope::All);
     rig.writer.commit().unwrap();
-    let mut rig = rig.kill();
-    assert_eq!(
-        rig.writer.begin_run_owning(SECOND, owns, |_| None),
-        Ok(false),
-        "all that it owns is trusted"
-    );
-}
-
-#[test]
-fn a_move_during_the_refill_does_not_change_the_kind_of_the_loss() {
-    let owns = |vnode: VnodeIndex| vnode != VnodeIndex(1);
-    for has_other_loss in [false, true] {
-        let mut rig = rig(Durability::Periodic);
-        rig.writer.begin_run(FIRST).unwrap();
-        let mut rig = rig.crash();
-        assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(true));
-        if has_other_loss {
-            rig.writer.begin_era();
-        }
-        rig.writer.distrust(&[VnodeIndex(1)]);
-        rig.writer.commit().unwrap();
-        let mut rig = rig.kill();
-        assert_eq!(rig.writer.begin_run_owning(SECOND, owns, |_| None), Ok(!has_other_loss));
-    }
+    let rig = rig.kill();
+    assert_eq!([0, 1].map(|vnode| is_only_unsynced(&rig, vnode)), [true, false]);
+    assert!(rig.writer.may_forget(VnodeIndex(1)));
 }
 
 #[test]

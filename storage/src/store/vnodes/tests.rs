@@ -1,11 +1,18 @@
 use super::*;
+use crate::layout::vnode_range;
 use proptest::prelude::*;
 
 fn vnodes(count: u32, era: u32, trusted: &[u32]) -> Vnodes {
     let mut vnodes = Vnodes::new(VnodeCount::new(count).expect("a power of two"));
-    vnodes.begin_era(Era(era));
-    trusted.iter().for_each(|vnode| assert!(vnodes.trust(VnodeIndex(*vnode), PlacementSet::EMPTY)));
+    vnodes.lose_all(Era(era));
+    trusted
+        .iter()
+        .for_each(|vnode| assert!(vnodes.list.end(VnodeIndex(*vnode), PlacementSet::EMPTY)));
     vnodes
+}
+
+fn lost(era: Era, vnodes: &[VnodeIndex]) -> NewEra {
+    NewEra { era, vnodes: vnodes.to_vec(), cause: Cause::Lost, scope: Scope::All, keys: None }
 }
 
 fn key(token: u64) -> StoredKey {
@@ -20,7 +27,7 @@ fn with_floors(mut vnodes: Vnodes) -> Vnodes {
 
 fn encode(vnodes: &Vnodes) -> BytesMut {
     let mut out = BytesMut::new();
-    vnodes.encode_into(&mut out);
+    vnodes.encode_summary(&mut out);
     out
 }
 
@@ -38,10 +45,10 @@ fn an_encoded_state_decodes_and_has_fixed_bytes() {
     ] {
         let bytes = encode(&case);
         let mut input = &bytes[..];
-        assert_eq!(Vnodes::decode(&mut input, false), Some(case));
+        assert_eq!(Vnodes::decode_summary(&mut input, false), Some(case));
         assert!(input.is_empty());
         for length in (0..bytes.len()).take(400) {
-            assert_eq!(Vnodes::decode(&mut &bytes[..length], false), None);
+            assert_eq!(Vnodes::decode_summary(&mut &bytes[..length], false), None);
         }
     }
     #[rustfmt::skip]
@@ -56,31 +63,31 @@ fn an_encoded_state_decodes_and_has_fixed_bytes() {
     assert_eq!(&encode(&partly)[..], golden);
     // Refused: distrusted virtual nodes in era 0, and bits for virtual nodes that do not exist.
     assert_eq!(
-        Vnodes::decode(&mut &[4, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0][..], false),
+        Vnodes::decode_summary(&mut &[4, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0][..], false),
         None
     );
     let mut damaged = golden;
     damaged[12] = 0b11101;
-    assert_eq!(Vnodes::decode(&mut &damaged[..], false), Some(partly));
+    assert_eq!(Vnodes::decode_summary(&mut &damaged[..], false), Some(partly));
     damaged[12] = 0b1001;
-    assert_eq!(Vnodes::decode(&mut &damaged[..], false), None);
+    assert_eq!(Vnodes::decode_summary(&mut &damaged[..], false), None);
 }
 
 #[test]
 fn trust_returns_for_each_virtual_node_and_ends_with_a_new_era() {
     let mut vnodes = vnodes(4, 1, &[2]);
-    assert_eq!(vnodes.distrusted().map(|(vnode, _)| vnode.0).collect::<Vec<_>>(), [0, 1, 3]);
+    assert_eq!(vnodes.list.scopes().map(|(vnode, _)| vnode.0).collect::<Vec<_>>(), [0, 1, 3]);
     assert_eq!(vnodes.trusted_from(&key(2 << 62), None), Era(0));
     assert_eq!(vnodes.absent_era(&key(2 << 62), Placement::new(3)), Era(1));
     assert_eq!(vnodes.trusted_from(&key(3 << 62), None), Era(1));
     assert_eq!(vnodes.absent_era(&key(3 << 62), Placement::new(3)), Era(0));
-    assert!(!vnodes.trust(VnodeIndex(2), PlacementSet::EMPTY));
-    assert!(!vnodes.trust(VnodeIndex(99), PlacementSet::EMPTY));
-    vnodes.begin_era(Era(1));
+    assert!(!vnodes.list.end(VnodeIndex(2), PlacementSet::EMPTY));
+    assert!(!vnodes.list.end(VnodeIndex(99), PlacementSet::EMPTY));
+    vnodes.lose_all(Era(1));
     assert_eq!(vnodes.distrusted_count(), 3);
-    vnodes.begin_era(Era(2));
+    vnodes.lose_all(Era(2));
     assert_eq!(vnodes.distrusted_count(), 4);
-    (0..4).for_each(|vnode| assert!(vnodes.trust(VnodeIndex(vnode), PlacementSet::EMPTY)));
+    (0..4).for_each(|vnode| assert!(vnodes.list.end(VnodeIndex(vnode), PlacementSet::EMPTY)));
     assert!(!vnodes.has_distrusted());
     assert_eq!((vnodes.era(), vnodes.trusted_from(&key(0), None)), (Era(2), Era(0)));
 }
@@ -92,13 +99,13 @@ fn trust_returns_for_one_placement_at_a_time() {
     };
     let (vnode, key) = (VnodeIndex(2), key(2 << 62));
     let mut vnodes = vnodes(4, 1, &[]);
-    assert!(vnodes.trust(vnode, of(&[1, 2])));
-    assert!(!vnodes.trust(vnode, of(&[2, 1, 3])), "what is trusted stays so");
+    assert!(vnodes.list.end(vnode, of(&[1, 2])));
+    assert!(!vnodes.list.end(vnode, of(&[2, 1, 3])), "what is trusted stays so");
     assert!(
         vnodes.is_distrusted(vnode, None) && vnodes.is_distrusted(vnode, Some(Placement::new(2)))
     );
     assert!(!vnodes.is_distrusted(vnode, Some(Placement::new(3))));
-    assert_eq!(vnodes.distrusted().nth(2), Some((vnode, Distrust::Of(of(&[1, 2])))));
+    assert_eq!(vnodes.list.scopes().nth(2), Some((vnode, Scope::Of(of(&[1, 2])))));
     assert_eq!(
         (
             vnodes.trusted_from(&key, Some(Placement::new(3))),
@@ -114,10 +121,10 @@ fn trust_returns_for_one_placement_at_a_time() {
     assert!(vnodes.distrusts_range(&from, Some(&to), None));
     assert!(vnodes.distrusts_range(&from, Some(&to), Some(Placement::new(1))));
     assert!(!vnodes.distrusts_range(&from, Some(&to), Some(Placement::new(3))));
-    assert!(vnodes.trust(vnode, of(&[1])));
+    assert!(vnodes.list.end(vnode, of(&[1])));
     let bytes = encode(&vnodes);
     let mut input = &bytes[..];
-    assert_eq!(Vnodes::decode(&mut input, true), Some(vnodes.clone()));
+    assert_eq!(Vnodes::decode_summary(&mut input, true), Some(vnodes.clone()));
     assert!(input.is_empty());
     #[rustfmt::skip]
     let golden = [
@@ -128,52 +135,53 @@ fn trust_returns_for_one_placement_at_a_time() {
     ];
     assert_eq!(&bytes[..], golden);
     for length in 0..bytes.len() {
-        assert_eq!(Vnodes::decode(&mut &bytes[..length], true), None);
+        assert_eq!(Vnodes::decode_summary(&mut &bytes[..length], true), None);
     }
     for (byte, wrong) in [(20, 4), (24, 0), (25, 1)] {
         let mut damaged = golden;
         damaged[byte] = wrong;
-        assert_eq!(Vnodes::decode(&mut &damaged[..], true), None, "byte {byte}");
+        assert_eq!(Vnodes::decode_summary(&mut &damaged[..], true), None, "byte {byte}");
     }
     let other = VnodeCount::new(16).expect("a power of two");
     assert!(vnodes.clone().with_count(other).is_err());
-    assert!(vnodes.trust(vnode, PlacementSet::EMPTY));
+    assert!(vnodes.list.end(vnode, PlacementSet::EMPTY));
     assert!(!vnodes.is_distrusted(vnode, None) && !vnodes.has_partly_distrusted());
-    assert!(vnodes.trust(VnodeIndex(1), of(&[1])));
-    vnodes.begin_era(Era(2));
-    assert!(vnodes.distrusted().all(|(_, distrust)| distrust == Distrust::All));
+    assert!(vnodes.list.end(VnodeIndex(1), of(&[1])));
+    vnodes.lose_all(Era(2));
+    assert!(vnodes.list.scopes().all(|(_, distrust)| distrust == Scope::All));
 }
 
 #[test]
 fn an_era_may_distrust_some_virtual_nodes_and_leave_the_others() {
     let one = PlacementSet::of([1].map(Placement::new)).expect("one");
     let mut vnodes = with_floors(vnodes(4, 1, &[0, 1]));
-    assert!(vnodes.trust(VnodeIndex(2), one));
+    assert!(vnodes.list.end(VnodeIndex(2), one));
     let before = vnodes.clone();
-    vnodes.distrust_some(Era(1), &[VnodeIndex(0)]);
+    vnodes.begin(&lost(Era(1), &[VnodeIndex(0)]));
     assert_eq!(vnodes, before, "the era is not later");
-    vnodes.distrust_some(Era(2), &[VnodeIndex(1), VnodeIndex(99)]);
-    let distrusted: Vec<_> = vnodes.distrusted().map(|(vnode, it)| (vnode.0, it)).collect();
-    assert_eq!(distrusted, [(1, Distrust::All), (2, Distrust::Of(one)), (3, Distrust::All)]);
+    vnodes.begin(&lost(Era(2), &[VnodeIndex(1), VnodeIndex(99)]));
+    let distrusted: Vec<_> = vnodes.list.scopes().map(|(vnode, it)| (vnode.0, it)).collect();
+    assert_eq!(distrusted, [(1, Scope::All), (2, Scope::Of(one)), (3, Scope::All)]);
     assert_eq!((vnodes.era(), vnodes.floor(VnodeIndex(3))), (Era(2), HybridTime(7)));
     assert_eq!(vnodes.trusted_from(&key(0), None), Era(0));
-    assert_eq!(vnodes.trusted_from(&key(3 << 62), None), Era(2));
-    vnodes.distrust_some(Era(3), &[VnodeIndex(2)]);
-    assert_eq!(vnodes.distrust(VnodeIndex(2)), Some(Distrust::All));
-    assert_eq!(Vnodes::decode(&mut &encode(&vnodes)[..], false), Some(vnodes));
+    assert_eq!(vnodes.trusted_from(&key(3 << 62), None), Era(1), "its rebuilt keys go on counting");
+    vnodes.begin(&lost(Era(3), &[VnodeIndex(2)]));
+    assert_eq!(vnodes.list.scope(VnodeIndex(2)), Some(Scope::All));
+    let mut bytes = BytesMut::new();
+    vnodes.encode_into(&mut bytes);
+    assert_eq!(Vnodes::decode(&mut &bytes[..]), Some(vnodes));
     let mut empty = Vnodes::new(VnodeCount::new(4).expect("a power of two"));
-    empty.distrust_some(Era(1), &[VnodeIndex(4)]);
+    empty.begin(&lost(Era(1), &[VnodeIndex(4)]));
     assert!(!empty.has_distrusted());
 }
 
 #[test]
 fn a_virtual_node_that_is_distrusted_as_a_whole_may_lack_any_key() {
-    let mut vnodes = vnodes(1, 1, &[]);
-    let range = Bytes::from_static(b"a")..Bytes::from_static(b"b");
-    let lost = KeyRanges::default().with(&[range], &Bytes::new(), None);
-    assert!(vnodes.limit_loss(VnodeIndex(0), lost));
+    let mut vnodes = vnodes(1, 0, &[]);
+    let keys = Some(KeyRanges::of(["a".into().."b".into()]));
+    vnodes.begin(&NewEra { keys, ..lost(Era(1), &[VnodeIndex(0)]) });
     assert_eq!(vnodes.trusted_from(&key(0), Some(Placement::new(1))), Era(0));
-    vnodes.distrust_some(Era(2), &[VnodeIndex(0)]);
+    vnodes.begin(&lost(Era(2), &[VnodeIndex(0)]));
     assert_eq!(vnodes.trusted_from(&key(0), Some(Placement::new(1))), Era(2));
 }
 
@@ -185,7 +193,7 @@ fn a_floor_is_raised_and_never_lowered() {
     assert!(!vnodes.raise_floor(VnodeIndex(1), HybridTime(9)));
     assert!(!vnodes.raise_floor(VnodeIndex(4), HybridTime(9)));
     assert!(vnodes.raise_floor(VnodeIndex(1), HybridTime(10)));
-    vnodes.begin_era(Era(1));
+    vnodes.lose_all(Era(1));
     assert_eq!(vnodes.floor(VnodeIndex(1)), HybridTime(10));
     let other = VnodeCount::new(16).expect("a power of two");
     assert!(vnodes.with_count(other).is_err());
@@ -220,7 +228,7 @@ proptest! {
         prop_assume!(to.as_ref().is_none_or(|to| from < *to));
         // A stored key has at least a whole token.
         let first_key = [&from[..], &[0; 8][from.len().min(8)..]].concat();
-        let touches = vnodes.distrusted().any(|(vnode, _)| {
+        let touches = vnodes.list.scopes().any(|(vnode, _)| {
             let (first, end) = vnode_range(VnodeCount::new(8).expect("eight"), vnode);
             to.as_ref().is_none_or(|to| first[..] < to[..])
                 && end.is_none_or(|end| first_key[..] < end[..])

@@ -170,6 +170,9 @@ fn a_lower_level_is_advised_only_if_it_can_help() {
     assert!(!advises(ConflictPolicy::Register, 3));
     // Where a key has one replica, no other can answer.
     assert!(!advises(ConflictPolicy::Latest, 1));
+    assert!(advises(ConflictPolicy::Siblings, 3));
+    view.answers.values_mut().for_each(|it| it.state = "starting".to_owned());
+    assert_eq!(view.problems()[0].remedy.as_deref(), Some("start n2 and n3 again"));
 }
 
 #[test]

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use quoit_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::AcceptedLosses;
 use crate::messages::document::{StateError, read_file, write_file};
 
 /// Name of the document.
@@ -56,10 +55,19 @@ pub struct ContinuityState {
     pub unconfirmed: Option<Life>,
     /// The greatest life that was heard of each other member, ascending by id.
     pub peers: Vec<(NodeId, Life)>,
-    /// Left out while there are none: then the document has the same bytes as in versions without this field, which must
-    /// stay the last one.
-    #[serde(default, skip_serializing_if = "AcceptedLosses::is_empty")]
-    pub accepted_losses: AcceptedLosses,
+    /// Earlier releases have stored accepted losses here. An operator is asked for them again.
+    #[serde(default, skip_serializing)]
+    pub(super) _former: Unread,
+}
+
+/// Any value, which is skipped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Unread;
+
+impl<'de> Deserialize<'de> for Unread {
+    fn deserialize<D: serde::Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        serde::de::IgnoredAny::deserialize(input).map(|_| Self)
+    }
 }
 
 impl ContinuityState {
@@ -107,9 +115,11 @@ mod tests {
             was_renewed: true,
             unconfirmed: Some(life(7, 2, 3)),
             peers: vec![(NodeId(2), life(1, 2, 3)), (NodeId(9), life(4, 5, 6))],
-            accepted_losses: AcceptedLosses::default(),
+            _former: Unread,
         };
         let bytes = state.write();
+        let earlier = write_file(&(7, true, state.unconfirmed, &state.peers, [(3, [NodeId(2)])]));
+        assert_eq!(ContinuityState::read(Some(&earlier)), Ok(Some(state.clone())));
         assert_eq!(ContinuityState::read(Some(&bytes)), Ok(Some(state)));
         assert_eq!(ContinuityState::read(None), Ok(None));
         for length in 0..bytes.len() {

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 use quoit_ring::access::{Access, AccessChange};
 use quoit_ring::backup::BackupChange;
-use quoit_ring::layout::{Change, Plan, Rejected, Staged, apply};
+use quoit_ring::layout::{Change, Loss, Plan, Rejected, Staged, apply};
 use quoit_ring::{Applicant, ClusterRecord, Epoch, ShardCount, WallTime};
 
 use super::RecordEvent;
@@ -40,6 +40,8 @@ pub(crate) struct OperatorChange {
 #[derive(Debug)]
 enum Subject {
     Members(Change),
+    /// A [`Change::AcceptLoss`] whose client waits for the status of the node.
+    UnseenLosses(Change),
     /// A plan whose changes take the place of the staged ones.
     OtherPlan(Plan),
     Claim(Box<Applicant>),
@@ -75,6 +77,10 @@ impl OperatorChange {
         Self { subject: Subject::Members(change), proposed: None }
     }
 
+    pub(crate) fn of_unseen_losses(losses: Vec<Loss>) -> Self {
+        Self { subject: Subject::UnseenLosses(Change::AcceptLoss(losses)), proposed: None }
+    }
+
     pub(crate) fn of_access(change: Box<AccessChange>, now: WallTime, rules: &Access) -> Self {
         let judged_by = Box::new(rules.clone());
         Self { subject: Subject::Access { change, now, judged_by }, proposed: None }
@@ -91,6 +97,7 @@ impl OperatorChange {
             | Subject::OtherPlan(_)
             | Subject::Claim(_)
             | Subject::Shards(_) => RecordEvent::MembersChange(origin, result),
+            Subject::UnseenLosses(_) => RecordEvent::LossesAccepted(origin, result),
             Subject::Access { .. } => RecordEvent::AccessChange(origin, result),
             Subject::Backups { .. } => RecordEvent::BackupsChange(origin, result),
         }
@@ -117,7 +124,7 @@ impl OperatorChange {
 
     fn is_contained_in(&self, record: &ClusterRecord) -> bool {
         match &self.subject {
-            Subject::Members(change) => {
+            Subject::Members(change) | Subject::UnseenLosses(change) => {
                 matches!(apply(record, change), Err(Rejected::NothingToDo))
             }
             Subject::Shards(count) => record.shard_count() >= *count,
@@ -137,7 +144,7 @@ impl OperatorChange {
         was_possible: bool,
     ) -> Result<ClusterRecord, ChangeResult> {
         match &self.subject {
-            Subject::Members(change) => {
+            Subject::Members(change) | Subject::UnseenLosses(change) => {
                 apply(record, change).map_err(|rejected| match rejected {
                     // Another operator has made the same change meanwhile.
                     Rejected::NothingToDo if was_possible => ChangeResult::Done,

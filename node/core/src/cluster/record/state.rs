@@ -1,11 +1,8 @@
 //! What a node reads about the cluster record when it starts, and how its store begins a run with this record.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use quoit_protocol::RecordDelta;
-use quoit_ring::{ClusterRecord, NodeId, ShardId};
-use quoit_storage::store::{BootId, CommitError, Writer};
+use quoit_ring::ClusterRecord;
 
 use super::Vote;
 use crate::messages::document::{StateError, read_file};
@@ -27,34 +24,6 @@ pub struct RecordState {
 }
 
 impl RecordState {
-    /// Begins the run of the store of a node's shard. Returns whether a power failure is the only reason why the store distrusts
-    /// virtual nodes that the node owns, or may own already.
-    ///
-    /// # Errors
-    /// The disk has failed or is full.
-    pub fn begin_run(
-        &self,
-        (node, shard): (NodeId, ShardId),
-        writer: &mut Writer,
-        boot: BootId,
-    ) -> Result<bool, CommitError> {
-        writer.keep_only(shard)?;
-        let count = writer.vnode_count();
-        let record = self.record.clone().map(ClusterRecord::reshaped);
-        let record = record.as_ref();
-        // Without a record, a node counts as an owner of all.
-        let is_owner =
-            |vnode| shard.has(vnode, count) && record.is_none_or(|it| it.has_seat(node, vnode));
-        let learned: BTreeMap<_, _> =
-            record.iter().flat_map(|it| it.learned_placements(node)).collect();
-        let lost_power = writer.begin_run_owning(boot, is_owner, |it| learned.get(&it).copied())?;
-        // The end of a joint configuration may have been decided, although this node has not stored it.
-        let may_own = record.is_some_and(|record| {
-            record.moves_to(node).any(|it| it.is_joint && shard.has(it.vnode, count))
-        });
-        Ok(lost_power || (may_own && writer.has_lost_power_last()))
-    }
-
     /// Reads the record and the vote. `load` returns the document of a name, or `None` if it does not exist.
     pub fn load<E: From<StateError>>(
         load: impl Fn(&'static str) -> Result<Option<Bytes>, E>,

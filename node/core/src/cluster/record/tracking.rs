@@ -80,7 +80,7 @@ fn supersedes(later: &TrackingChange, earlier: &TrackingChange) -> bool {
 #[cfg(test)]
 mod tests {
     use quoit_ring::ConflictPolicy;
-    use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind, TrackingStep};
+    use quoit_ring::tracking::{IndexDefinition, IndexField, IndexKind};
 
     use super::*;
     use crate::turn::bench::record;
@@ -103,7 +103,9 @@ mod tests {
             table_id_next: Some(record.table_id_next),
         };
         record.epoch.0 += 1;
-        assert!(record.take_tracking_step(table, &TrackingStep::Interrupt));
+        record
+            .change_tracking(table, &[TrackingChange::DiscardEvents], false, WallTime(0))
+            .expect("it is valid");
         assert!(!request.is_met_by(&record.tables[0]));
         record.change_tracking(table, &[drop, create], false, WallTime(0)).expect("it is valid");
         assert!(request.is_met_by(&record.tables[0]));

@@ -7,6 +7,7 @@ use quoit_storage::codec;
 
 use super::{Phase, ReadOperation};
 use crate::messages::operation::Progress;
+use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
 impl ReadOperation {
@@ -96,6 +97,23 @@ impl ReadOperation {
                 self.send_merge(node, merged.clone(), values, true, turn);
             }
         }
+    }
+
+    /// Goes on without a replica that has lost the key too, because an operator has accepted that.
+    pub(super) fn rebuild_without(
+        &mut self,
+        node: NodeId,
+        turn: &mut Turn<'_>,
+        floors: &RaisedFloors,
+    ) -> Progress {
+        self.tally.do_without(node);
+        self.rebuild_required = self.rebuild_required.saturating_sub(1);
+        if self.rebuild_required > 0 {
+            return self.conclude(turn, floors);
+        }
+        // No copy is intact. What the damaged replica has left of the key counts from now on.
+        self.phase = Phase::Answered { merged: Bytes::new() };
+        self.continue_repairs(turn)
     }
 
     /// Requests rebuilds for replicas that could not be rebuilt because too few others were read: this node then reads

@@ -66,10 +66,10 @@ impl RegisterOperation {
                 false => self.begin_attempt(turn, lent),
             };
         }
-        self.is_settling =
+        self.present.is_settling =
             latest.is_some_and(|latest| is_crowded(latest) && !self.is_decided(latest));
         let (outcomes, next) = match self.compute(latest, turn) {
-            Ok((_, Some(next))) if self.is_settling => {
+            Ok((_, Some(next))) if self.present.is_settling => {
                 self.requests.iter_mut().for_each(|waiting| waiting.outcome = None);
                 return self.send_state(next, turn, lent);
             }
@@ -175,7 +175,8 @@ impl RegisterOperation {
         turn: &Turn<'_>,
     ) -> Result<(PerRequest<Outcome>, Option<NextState>), Missing> {
         let version = latest.and_then(|latest| latest.versions().last());
-        let value = self.values.iter().find(|value| version.is_some_and(|it| it.dot == value.dot));
+        let value =
+            self.present.values.iter().find(|value| version.is_some_and(|it| it.dot == value.dot));
         let table = self.table(turn);
         let tracked = turn.cluster.consensus.current().zip(table);
         let basis = Basis {
@@ -200,7 +201,7 @@ impl RegisterOperation {
             has_calls: self.has_calls(),
             value_bytes_max: turn.cluster.limits().value_bytes_max as usize,
         };
-        if self.is_settling {
+        if self.present.is_settling {
             return Ok((PerRequest::new(), Some(basis.compute(&[])?.next_state(&basis)?)));
         }
         let mut computed = basis.compute(&self.requests)?;
@@ -269,7 +270,7 @@ impl RegisterOperation {
         self.tally.restart();
         let (set, values) = (codec::encode(&next.set), wire_values(next.value.clone()));
         let may_have_intent = self.table(turn).is_some_and(Table::has_transactions);
-        self.may_meet_intent = may_have_intent && next.set.may_be_blind();
+        self.present.may_meet_intent = may_have_intent && next.set.may_be_blind();
         let reserved_until =
             self.reserve(&set, next.set.intent().is_some(), turn, lent.register_keys);
         self.may_be_overtaken = may_be_overtaken(set.len(), next.value.is_some(), turn.cluster);
@@ -305,7 +306,7 @@ impl RegisterOperation {
             values: next.value.into_iter().collect(),
         });
         // A coordinator is in the old list of a joint configuration, so it is no learner.
-        let may_have_intent = self.may_meet_intent;
+        let may_have_intent = self.present.may_meet_intent;
         let request =
             StorageRequest::Accept { mutation, reserved_until, learns: false, may_have_intent };
         let tag = Tag::Operation(self.id.request(self.slot(turn.own())));
@@ -330,7 +331,7 @@ impl RegisterOperation {
         self.answer(requests, turn);
         if self.step == Step::Promises {
             // Nothing is written that would make the key complete again at these replicas.
-            for node in std::mem::take(&mut self.incomplete) {
+            for node in std::mem::take(&mut self.present.incomplete) {
                 turn.outbox.request_rebuild(self.routing, self.key.clone(), node);
             }
             return Progress::Done;
@@ -347,7 +348,7 @@ impl RegisterOperation {
     }
 
     fn remember_reservation(&mut self, register_keys: &mut RegisterKeys) {
-        if let Some(reserved) = self.reserving.take() {
+        if let Some(reserved) = self.present.reserving.take() {
             register_keys.remember_reserved(&self.stored_key, reserved);
         }
     }
@@ -406,7 +407,7 @@ impl RegisterOperation {
             }
             Verdict::OutboxFull => {
                 let failure = match self.lane(turn) {
-                    Some(lane) => full_outbox(lane, &self.events, turn),
+                    Some(lane) => full_outbox(lane, &self.present.events, turn),
                     None => not_done(FailureCode::UnknownTable, "the table was dropped meanwhile"),
                 };
                 // An earlier attempt may still make the change, because no state lists this refusal.

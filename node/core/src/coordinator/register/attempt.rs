@@ -2,15 +2,15 @@
 
 use quoit_protocol::{Failure, FailureCode};
 use quoit_ring::{HybridTime, Level, NodeId, Table};
+use quoit_storage::version::Dot;
 use smallvec::SmallVec;
 
 use super::super::OTHER_RECORD_MS;
 use super::{
-    ATTEMPTS_MAX, LEASE_WAIT_MS, PAUSE_MS_MAX, RegisterOperation, RegisterRequest,
+    ATTEMPTS_MAX, AttemptState, LEASE_WAIT_MS, PAUSE_MS_MAX, RegisterOperation, RegisterRequest,
     SLOW_PAUSE_MS_MAX, Step, WaitingRequest, YIELD_MS,
 };
 use crate::admission;
-use crate::coordinator::abridged::AbridgedAnswers;
 use crate::coordinator::too_few_answers;
 use crate::membership::rebuild_tally;
 use crate::messages::operation::{Progress, not_done};
@@ -20,6 +20,18 @@ use crate::turn::Turn;
 
 /// The longest time for which [`RegisterOperation::repeat_unless_queued`] puts off the next attempt.
 const QUEUED_MS_MAX: u64 = 750;
+
+/// The first step of an attempt.
+enum Opening {
+    /// It asks for promises, which bring the latest state.
+    Promises,
+    /// It continues from the state for which the replicas have reserved the key (`reserving`).
+    Reserved,
+    /// It writes an entry of an index under this ballot (`dated`).
+    Dated(Dot),
+    /// It replaces whatever state there is (`blind`).
+    Blind,
+}
 
 impl RegisterOperation {
     /// Begins an attempt under the record in force: draws a ballot, and takes the first step.
@@ -35,7 +47,7 @@ impl RegisterOperation {
         let is_rebuild = |it: &WaitingRequest| it.request.is_rebuild();
         let replica_count = tally.replica_count();
         let tally = match self.requests.iter().all(is_rebuild) {
-            true => rebuild_tally(routing.vnode, tally, turn.cluster),
+            true => rebuild_tally(&self.stored_key, tally, turn.cluster),
             false => tally,
         };
         self.has_all_replicas = tally.replica_count() == replica_count;
@@ -104,34 +116,42 @@ impl RegisterOperation {
         self.attempt += 1;
         self.attempt_began = turn.instant();
         turn.observer.counters.round_attempts += 1;
-        // Promises hold for one ballot. The states that came with earlier promises may have been replaced since.
-        self.promises.clear();
-        self.first_promised = None;
-        self.abridged = AbridgedAnswers::default();
-        self.hedge_at = None;
-        self.asked_at.clear();
-        self.recollections.clear();
-        self.values.clear();
-        self.events.clear();
-        self.incomplete.clear();
-        self.older = HybridTime::ZERO;
-        (self.is_other_record, self.has_lost_peer) = (false, false);
-        (self.may_meet_intent, self.has_met_intent) = (false, false);
-        (self.reserving, self.is_settling) = (None, false);
+        self.present = AttemptState::default();
         // Without promises, a coordinator that has not learnt of a hold could store a commit or a manifest in its own replica.
         if obeying.is_some() {
             return self.ask_for_promises(turn, lent);
         }
         let reserved = self.take_reserved(lent.register_keys);
-        if reserved.is_none() && self.take_date_as_ballot(turn, lent.register_keys) {
-            return self.carry_out(None, turn, lent);
+        let date = self.date_as_ballot(turn);
+        match self.opening(reserved.is_some(), date, turn, lent.register_keys) {
+            Opening::Dated(ballot) => {
+                (self.ballot, self.requests[0].dot) = (ballot, ballot);
+                self.carry_out(None, turn, lent)
+            }
+            Opening::Reserved | Opening::Blind
+                if self.may_skip_promises(&mut lent.register_keys.fences, turn) =>
+            {
+                self.carry_out(reserved.as_ref(), turn, lent)
+            }
+            Opening::Reserved | Opening::Blind | Opening::Promises => {
+                self.ask_for_promises(turn, lent)
+            }
         }
-        let can_compute_at_once = reserved.is_some()
-            || self.is_blind() && !self.takes_two_steps(turn, lent.register_keys);
-        if can_compute_at_once && self.may_skip_promises(&mut lent.register_keys.fences, turn) {
-            return self.carry_out(reserved.as_ref(), turn, lent);
+    }
+
+    /// How this attempt may begin.
+    fn opening(
+        &self,
+        is_reserved: bool,
+        date: Option<Dot>,
+        turn: &Turn<'_>,
+        register_keys: &RegisterKeys,
+    ) -> Opening {
+        if is_reserved {
+            return Opening::Reserved;
         }
-        self.ask_for_promises(turn, lent)
+        let opening = date.map(Opening::Dated).or(self.is_blind().then_some(Opening::Blind));
+        opening.filter(|_| !self.takes_two_steps(turn, register_keys)).unwrap_or(Opening::Promises)
     }
 
     /// The key's table. A new version of the record ends the attempt, so this is the table under which the attempt began.
@@ -150,7 +170,7 @@ impl RegisterOperation {
     pub(super) fn conclude(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         if self.step == Step::Promises
             && let Some((node, floor, set)) =
-                self.abridged.take(self.first_promised.iter(), &self.tally)
+                self.present.abridged.take(self.present.first_promised.iter(), &self.tally)
         {
             return match set {
                 Some(set) => self.on_promised(node, (set, Vec::new()), floor, turn, lent),
@@ -168,7 +188,7 @@ impl RegisterOperation {
         match self.step {
             Step::Lease | Step::Pause | Step::Hold => Progress::Continue,
             Step::Promises if is_reached => self.on_majority_promised(turn, lent),
-            Step::Acceptance if is_reached && self.is_settling => {
+            Step::Acceptance if is_reached && self.present.is_settling => {
                 self.settled = Some(self.ballot);
                 self.begin_attempt(turn, lent)
             }
@@ -222,7 +242,7 @@ impl RegisterOperation {
         lent: &mut LentToRound<'_>,
     ) -> Progress {
         let waited_ms = turn.instant().ms_since(self.attempt_began);
-        let is_queued = self.is_other_record && self.tally.is_waiting(turn.own());
+        let is_queued = self.present.is_other_record && self.tally.is_waiting(turn.own());
         if !is_queued || waited_ms >= QUEUED_MS_MAX {
             return self.repeat(turn, lent);
         }
@@ -234,19 +254,19 @@ impl RegisterOperation {
     /// would not help. The random pause lets one of two competing coordinators finish.
     pub(super) fn repeat(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
         // Four causes are temporary: a higher ballot, another version of the record, a lost connection, and an intent.
-        let may_succeed = self.older > HybridTime::ZERO
-            || self.is_other_record
-            || self.has_lost_peer
-            || self.has_met_intent;
+        let may_succeed = self.present.older > HybridTime::ZERO
+            || self.present.is_other_record
+            || self.present.has_lost_peer
+            || self.present.has_met_intent;
         if !may_succeed || self.attempt >= ATTEMPTS_MAX {
             return self.give_up(turn, lent);
         }
-        if self.older > HybridTime::ZERO {
+        if self.present.older > HybridTime::ZERO {
             turn.observer.counters.older += 1;
             // The next ballot is drawn from this clock, so it will be above the ballot that has caused the refusal.
-            turn.outbox.clock.observe(self.older);
+            turn.outbox.clock.observe(self.present.older);
         }
-        let pause_ms = match self.is_other_record {
+        let pause_ms = match self.present.is_other_record {
             true => OTHER_RECORD_MS,
             false => {
                 let longest_ms = self.longest_pause_ms(turn);
@@ -268,7 +288,7 @@ impl RegisterOperation {
     fn longest_pause_ms(&self, turn: &Turn<'_>) -> u64 {
         let rivals_ms = if turn.cluster.needs_far_nodes(&self.tally) {
             self.pause_ms_max.saturating_mul(2 * turn.instant().ms_since(self.attempt_began).max(1))
-        } else if self.interruptions > 1 && self.older > HybridTime::ZERO {
+        } else if self.interruptions > 1 && self.present.older > HybridTime::ZERO {
             4 * self.interrupted_at.ms_since(self.attempt_began)
         } else {
             0
@@ -282,10 +302,10 @@ impl RegisterOperation {
     /// end that need the value. The others replace it: otherwise the readers of a lost value could keep everybody from
     /// writing a new one. For the same reason, plain writes go on without promises if replicas have lost the key.
     pub(super) fn give_up(&mut self, turn: &mut Turn<'_>, lent: &mut LentToRound<'_>) -> Progress {
-        if !self.incomplete.is_empty() && !self.return_late_writes(turn) {
+        if !self.present.incomplete.is_empty() && !self.return_late_writes(turn) {
             return Progress::Done;
         }
-        if !self.incomplete.is_empty() && self.is_blind() && !self.is_list_lost {
+        if !self.present.incomplete.is_empty() && self.is_blind() && !self.is_list_lost {
             self.is_list_lost = true;
             return self.begin_attempt(turn, lent);
         }
@@ -299,14 +319,14 @@ impl RegisterOperation {
         };
         let failure = Failure { code, ..failure };
         if !self.is_rebuild() {
-            for node in &self.incomplete {
+            for node in &self.present.incomplete {
                 turn.outbox.request_rebuild(self.routing, self.key.clone(), *node);
             }
         }
         let is_needing = |waiting: &WaitingRequest| waiting.request.task.needs_value();
         let is_mixed =
             self.requests.iter().any(is_needing) && !self.requests.iter().all(is_needing);
-        if self.incomplete.is_empty() || !is_mixed || self.is_tracked {
+        if self.present.incomplete.is_empty() || !is_mixed || self.is_tracked {
             return self.refuse_all(&failure, turn);
         }
         for waiting in self.requests.extract_if(.., |waiting| is_needing(waiting)) {

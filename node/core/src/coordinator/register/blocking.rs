@@ -23,7 +23,7 @@ impl RegisterOperation {
         latest: &SiblingSet,
         register_keys: &RegisterKeys,
     ) -> Option<Intent> {
-        let overlooked = self.promises.iter().filter(|(.., set)| latest.overlooks(set));
+        let overlooked = self.present.promises.iter().filter(|(.., set)| latest.overlooks(set));
         let mut intents = overlooked.filter_map(|(.., set)| set.intent());
         intents.find(|it| !register_keys.intents.has_ended(it.owner.id)).cloned()
     }

@@ -73,7 +73,7 @@ impl RegisterOperation {
             fences.add(call, attempt.number, self.routing.vnode, turn.instant());
         }
         let is_fenced = |(call, attempt): (ChangeName, Attempt)| {
-            let known = self.recollections.iter().flat_map(|(_, it)| &it.calls);
+            let known = self.present.recollections.iter().flat_map(|(_, it)| &it.calls);
             let promised = known.filter(|it| it.call == call.0).filter_map(|it| it.fence);
             promised.chain(fences.of(call)).any(|fence| fence > attempt.number)
         };
@@ -113,14 +113,14 @@ impl RegisterOperation {
         for waiting in self.requests.iter_mut().filter(|it| it.may_be_done()) {
             let Some((call, _)) = waiting.call() else { continue };
             waiting.proof = proof(&self.tally, |node| {
-                let (_, promise) = self.recollections.iter().find(|(it, _)| *it == node)?;
+                let (_, promise) = self.present.recollections.iter().find(|(it, _)| *it == node)?;
                 promise.calls.iter().find(|known| known.call == call.0)
             });
             let begun = waiting.request.tried_since.unwrap_or_default().previous();
             has_doubt |=
                 waiting.proof == Proof::Nothing && latest.fate(call, begun) == ChangeFate::Unknown;
         }
-        let may_hear_more = self.older > HybridTime::ZERO || self.is_other_record;
+        let may_hear_more = self.present.older > HybridTime::ZERO || self.present.is_other_record;
         match has_doubt {
             true if may_wait => Some(self.wait_for_promises(turn)),
             true if may_hear_more && self.attempt < DOUBTING_ATTEMPTS_MAX => {
@@ -134,7 +134,7 @@ impl RegisterOperation {
     /// and for those that have not.
     fn unfenced_ballots(&self, own: NodeId) -> [HybridTime; 2] {
         let [mut answered, mut silent] = [HybridTime::ZERO; 2];
-        for (giver, promise) in &self.recollections {
+        for (giver, promise) in &self.present.recollections {
             for (holder, time) in promise.permits.iter().filter(|(holder, _)| *holder != own) {
                 if holder == giver {
                     answered = answered.max(*time);

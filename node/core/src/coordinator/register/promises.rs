@@ -10,7 +10,7 @@
 //! **Rebuilds** need only so many promises that every majority contains one of them (Howard, Malkhi and Spiegelman,
 //! "Flexible Paxos", 2016). With an even N that is half of the replicas, so one of two replicas can rebuild the other.
 
-use quoit_ring::{ConflictPolicy, HybridTime, NodeId, Table};
+use quoit_ring::{ConflictPolicy, HybridTime, NodeId};
 use quoit_storage::codec;
 use quoit_storage::version::{OutOfLineValue, SiblingSet};
 
@@ -44,7 +44,7 @@ impl RegisterOperation {
             let spared = self.beyond_majority(turn);
             // If this node's disk hangs, only a hedge can bring a whole state.
             self.ask_all_but(&spared, !spared.is_empty(), turn);
-            self.hedge_at =
+            self.present.hedge_at =
                 self.has_spared().then(|| lent.hedge_delays.promises.hedge_at(turn.instant()));
             return self.conclude(turn, lent);
         }
@@ -85,7 +85,7 @@ impl RegisterOperation {
             } else {
                 Detail::Set
             };
-            self.asked_at.push((node, turn.instant()));
+            self.present.asked_at.push((node, turn.instant()));
             let promise = PeerPromise {
                 head: self.head(turn),
                 epoch: self.epoch,
@@ -105,7 +105,7 @@ impl RegisterOperation {
 
     /// The replicas that have promised.
     pub(super) fn promised(&self) -> impl Iterator<Item = NodeId> + Clone {
-        self.promises.iter().map(|(node, ..)| *node)
+        self.present.promises.iter().map(|(node, ..)| *node)
     }
 
     /// The replicas that have promised or may still do so.
@@ -153,7 +153,7 @@ impl RegisterOperation {
         let waiting = self.tally.primaries().filter(|node| self.tally.is_waiting(*node));
         self.is_patient
             && self.tally.has_waiting()
-            && self.tally.can_reach(self.promises.iter().filter_map(holds).chain(waiting))
+            && self.tally.can_reach(self.present.promises.iter().filter_map(holds).chain(waiting))
     }
 
     /// Waits for further promises. Each answer leads back to [`RegisterOperation::on_majority_promised`].
@@ -176,8 +176,8 @@ impl RegisterOperation {
         nodes: impl Iterator<Item = NodeId> + Clone,
         turn: &Turn<'_>,
     ) -> bool {
-        let accepting = nodes.clone().chain(self.incomplete.iter().copied());
-        !self.incomplete.is_empty()
+        let accepting = nodes.clone().chain(self.present.incomplete.iter().copied());
+        !self.present.incomplete.is_empty()
             && self.is_rebuild()
             && self.tally.can_reach(accepting)
             && (self.meet_majorities(nodes.clone()) || self.are_all_that_is_left(nodes, turn))
@@ -202,10 +202,8 @@ impl RegisterOperation {
     ) -> bool {
         let Some(record) = turn.cluster.consensus.current() else { return false };
         let replicas = || record.primaries(self.routing.vnode, self.routing.placement);
-        let is_lost = |node| record.is_dead(node) || self.incomplete.contains(&node);
-        turn.cluster.continuity.accepted_losses().has(record, self.routing.vnode)
-            && replicas().any(|node| record.is_dead(node))
-            && !replicas().all(is_lost)
+        let is_lost = |node| record.is_dead(node) || self.present.incomplete.contains(&node);
+        turn.cluster.may_salvage(&self.stored_key)
             && replicas().all(|node| is_lost(node) || nodes.clone().any(|it| it == node))
     }
 
@@ -219,13 +217,6 @@ impl RegisterOperation {
     ) -> Progress {
         let failure =
             too_few_answers(&self.tally, "have agreed", self.trouble.clone(), false, turn.cluster);
-        // The key may go back, so its table is interrupted first. The next comparison asks for the rebuild again.
-        let owner = self.table(turn).map(|it| it.kind().owner().unwrap_or(it.id));
-        let owner = owner.and_then(|id| turn.cluster.table(id));
-        if !self.meet_majorities(self.promised()) && owner.is_some_and(Table::relies_on_events) {
-            turn.outbox.give_up(self.routing.placement);
-            return self.refuse_all(&failure, turn);
-        }
         for waiting in self.requests.extract_if(.., |waiting| waiting.request.task.may_change()) {
             waiting.request.refuse(&failure, turn);
         }
@@ -242,7 +233,7 @@ impl RegisterOperation {
         lent: &mut LentToRound<'_>,
     ) -> Progress {
         if codec::is_abridged(&encoded) {
-            self.abridged.add(node, floor, encoded);
+            self.present.abridged.add(node, floor, encoded);
             return self.conclude(turn, lent);
         }
         let token = self.stored_key.token();
@@ -264,15 +255,15 @@ impl RegisterOperation {
             let is_intact = |value: &OutOfLineValue| {
                 value.dot == version.dot && version.is_value(&value.bytes, token)
             };
-            self.values.extend(out_of_line_values(values).into_iter().filter(is_intact));
+            self.present.values.extend(out_of_line_values(values).into_iter().filter(is_intact));
         }
         self.tally.count(node);
-        self.promises.push((node, floor, set));
+        self.present.promises.push((node, floor, set));
         let differs = !codec::has_same_pairs(
-            self.first_promised.get_or_insert_with(|| encoded.clone()),
+            self.present.first_promised.get_or_insert_with(|| encoded.clone()),
             &encoded,
         );
-        if differs && self.hedge_at.take().is_some() {
+        if differs && self.present.hedge_at.take().is_some() {
             self.ask_unasked(&[], turn);
         }
         self.conclude(turn, lent)
@@ -285,8 +276,8 @@ impl RegisterOperation {
         turn: &mut Turn<'_>,
         lent: &mut LentToRound<'_>,
     ) -> Progress {
-        self.hedge_at = None;
-        let states = self.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
+        self.present.hedge_at = None;
+        let states = self.present.promises.iter().map(|(_, floor, set)| (*floor, set.clone()));
         // Each state is judged under the floor of its replica. Otherwise an old state would win against a replica that
         // has garbage-collected the key's deletion.
         let latest = SiblingSet::merge_under_floors(states, ConflictPolicy::Register);
@@ -305,14 +296,15 @@ impl RegisterOperation {
 
     /// Whether a majority is known to have accepted the latest state.
     pub(super) fn is_decided(&self, latest: &SiblingSet) -> bool {
-        let holders = self.promises.iter().filter(|(.., set)| set.ballot() == latest.ballot());
+        let holders =
+            self.present.promises.iter().filter(|(.., set)| set.ballot() == latest.ballot());
         self.continues_from_memory()
             || latest.ballot().is_none_or(|ballot| self.settled == Some(ballot))
             || self.tally.can_reach(holders.map(|(node, ..)| *node))
     }
 
     pub(super) fn greatest_floor(&self) -> HybridTime {
-        self.promises.iter().map(|(_, floor, _)| *floor).max().unwrap_or_default()
+        self.present.promises.iter().map(|(_, floor, _)| *floor).max().unwrap_or_default()
     }
 
     /// Whether a majority holds the latest state. Otherwise a later round may not find it, and may continue from an
@@ -322,6 +314,6 @@ impl RegisterOperation {
         let floor = self.greatest_floor();
         let latest = latest.clone().without_collectible(floor);
         let is_latest = |set: SiblingSet| set.without_collectible(floor).has_same_pairs(&latest);
-        agreed(&self.promises, &self.tally).is_some_and(is_latest)
+        agreed(&self.present.promises, &self.tally).is_some_and(is_latest)
     }
 }

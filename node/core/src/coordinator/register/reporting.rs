@@ -26,9 +26,9 @@ impl RegisterOperation {
     ) {
         let version = state.and_then(|state| state.versions().last());
         let value = value.or_else(|| {
-            self.values.iter().find(|it| version.is_some_and(|held| held.dot == it.dot))
+            self.present.values.iter().find(|it| version.is_some_and(|held| held.dot == it.dot))
         });
-        self.events = version
+        self.present.events = version
             .map_or_else(Vec::new, |it| events_of(&self.key, it, value.map(|value| &value.bytes)));
     }
 
@@ -70,11 +70,11 @@ impl RegisterOperation {
         }
         let events = match request.task {
             RegisterTask::Upkeep(Upkeep::Collect) => {
-                let count = first_events(&self.events, COLLECTED_BYTES_MAX).len().max(1);
-                self.events.iter().take(count).cloned().collect()
+                let count = first_events(&self.present.events, COLLECTED_BYTES_MAX).len().max(1);
+                self.present.events.iter().take(count).cloned().collect()
             }
             RegisterTask::Upkeep(Upkeep::Trim(_)) => {
-                first_events(&self.events, UNASKED_BYTES_MAX).to_vec()
+                first_events(&self.present.events, UNASKED_BYTES_MAX).to_vec()
             }
             _ => Vec::new(),
         };
@@ -87,7 +87,7 @@ impl RegisterOperation {
                 .value
                 .filter(|_| matches!(request.task, RegisterTask::Read | RegisterTask::Decide(_)))
                 .map(|it| it.value),
-            has_more: events.len() < self.events.len(),
+            has_more: events.len() < self.present.events.len(),
             events,
             finding: outcome.finding,
         }
@@ -100,7 +100,7 @@ impl RegisterOperation {
 
     /// Tells the publisher of the key's lane that the key has events, unless an answer to the publisher does.
     pub(super) fn offer_events(&self, turn: &mut Turn<'_>) {
-        let Some(first) = self.events.first() else { return };
+        let Some(first) = self.present.events.first() else { return };
         let mut tasks = self.requests.iter().map(|waiting| &waiting.request.task);
         if tasks.any(|task| matches!(task, RegisterTask::Upkeep(Upkeep::Collect | Upkeep::Trim(_))))
         {
@@ -109,8 +109,10 @@ impl RegisterOperation {
         let Some(LaneId { table, lane }) = self.lane(turn) else { return };
         // Earlier events were offered before. Their trim returns the later ones, so a busy key sends each event once.
         let is_new = self.first_sent.is_some_and(|sent| sent <= first.made_at());
-        let fits = first_events(&self.events, UNASKED_BYTES_MAX).len() == self.events.len();
-        let events: Vec<LaneEvent> = if is_new && fits { self.events.clone() } else { Vec::new() };
+        let fits = first_events(&self.present.events, UNASKED_BYTES_MAX).len()
+            == self.present.events.len();
+        let events: Vec<LaneEvent> =
+            if is_new && fits { self.present.events.clone() } else { Vec::new() };
         turn.outbox.offer(Offer { table, lane, key: Some(self.key.clone()), events });
     }
 }

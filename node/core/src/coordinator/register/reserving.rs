@@ -26,19 +26,20 @@ impl RegisterOperation {
             && self.ballot.time < reserved.until
             && !self.tally.is_joint();
         let latest = codec::decode(&reserved.state).ok().filter(|_| is_in_force)?;
-        self.reserving = Some(reserved);
+        self.present.reserving = Some(reserved);
         Some(latest)
     }
 
     /// Whether this attempt continues from the state in memory, without promises.
     pub(super) fn continues_from_memory(&self) -> bool {
-        self.promises.is_empty() && self.reserving.is_some()
+        self.present.promises.is_empty() && self.present.reserving.is_some()
     }
 
     /// The requests have changed nothing. If nobody else has changed the key either, it stays reserved.
     pub(super) fn keep_reservation(&mut self, latest: Option<&SiblingSet>) {
         let ballot = latest.and_then(SiblingSet::ballot);
-        self.reserving = self.reserving.take().filter(|reserved| Some(reserved.ballot) == ballot);
+        self.present.reserving =
+            self.present.reserving.take().filter(|reserved| Some(reserved.ballot) == ballot);
     }
 
     /// Decides what is reserved for this node once a majority has accepted `state`. Returns the time until which the
@@ -52,7 +53,7 @@ impl RegisterOperation {
         register_keys: &mut RegisterKeys,
     ) -> Option<HybridTime> {
         let continues = self.continues_from_memory();
-        let former = self.reserving.take();
+        let former = self.present.reserving.take();
         let was_brief = former.as_ref().is_some_and(|it| it.term == Term::Brief);
         let held = former.filter(|_| continues).map(|it| (it.term, it.until));
         let wants_long = matches!(held, Some((Term::Long, _)))
@@ -61,10 +62,10 @@ impl RegisterOperation {
         if (wants_long || wants_brief) && !self.tally.is_joint() && !codec::has_out_of_line(state) {
             let mut reserve_for = |term| self.reserve_for(term, held, state, turn, register_keys);
             let long = wants_long.then(|| reserve_for(Term::Long)).flatten();
-            self.reserving =
+            self.present.reserving =
                 long.or_else(|| wants_brief.then(|| reserve_for(Term::Brief)).flatten());
         }
-        match &self.reserving {
+        match &self.present.reserving {
             Some(it) => Some(it.until).filter(|_| held != Some((it.term, it.until))),
             // This node has forgotten the reservation, so no later round relies on it.
             None => was_brief.then_some(self.ballot.time),
@@ -74,7 +75,7 @@ impl RegisterOperation {
     /// Whether the next state leaves work for a further round, which this node will soon coordinate.
     fn deserves_brief_reservation(&self, has_intent: bool) -> bool {
         // Events are trimmed, and intents released. But any primary may coordinate a rebuild, and the next round would have to take the key from it.
-        (has_intent || !self.events.is_empty()) && !self.is_rebuild()
+        (has_intent || !self.present.events.is_empty()) && !self.is_rebuild()
     }
 
     /// Whether the round has a request whose repetitions would gain from a long reservation. Plain writes to untracked tables and entries

@@ -36,7 +36,8 @@ impl ScanOperation {
         for (MergedRow { key, set, values, holders, .. }, _) in rows {
             let Some(version) = set.versions().last() else { continue };
             // A value that seems expired is read by a round, because the table may have changed its expiry attribute since the write.
-            let is_final = self.parts.tally.is_majority(holders, 0)
+            let is_final = !self.parts.has_only_keys
+                && self.parts.tally.is_majority(holders, 0)
                 && !set.has_intended_write()
                 && version.expires.is_none_or(|end| at < end.wall());
             let out_of_line = values.iter().find(|it| it.dot == version.dot).map(|it| &it.bytes);

@@ -113,10 +113,12 @@ fn next_head(
     };
     let kept_from = corrected_time(turn).max(HybridTime::at(until));
     let expires = Some(kept_from.plus_ms(history.period_ms + History::SPARE_MS));
-    let first = HistoryHead { history: history.id, stored: 0, stored_until: WallTime(0), expires };
+    let base = history.breaks.base();
+    let first =
+        HistoryHead { history: history.id, stored: base, stored_until: WallTime(0), expires };
     Some(
         after_last
-            .filter(|head| head.history == history.id)
+            .filter(|head| head.history == history.id && head.stored >= base)
             .map_or(first, |head| HistoryHead { expires, ..head }),
     )
 }

@@ -1,9 +1,12 @@
 use quoit_ring::ConfigurationNumber;
 use quoit_ring::layout::{Move, PlannedMove};
 
-use super::super::version::VERSION_MS;
+use quoit_storage::store::{Cause, Scope};
+use quoit_storage::stored::Era;
+
+use super::super::joint::{ENTER_AGAIN_MS, JOINT_MS_MAX, VERSION_MS};
 use super::*;
-use crate::repair::anti_entropy::transfer::JobResult;
+use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
 use crate::turn::bench::{Bench, OWN, WHOLE, record};
 
 const VNODE: VnodeIndex = VnodeIndex(0);
@@ -39,7 +42,7 @@ fn removing(number: ConfigurationNumber) -> ClusterRecord {
 impl Node {
     fn new(record: ClusterRecord) -> Self {
         let mut bench = Bench::new(record);
-        bench.state.recovery = Recovery::default();
+        bench.state.refill = Refill::default();
         Self { bench, closings: Closings::default() }
     }
 
@@ -47,7 +50,7 @@ impl Node {
     fn advance(&mut self) -> Vec<Change> {
         let Self { bench, closings } = self;
         bench.at_ms += VERSION_MS;
-        bench.call(|state, turn| closings.advance(&state.recovery, &mut state.transfers, turn))
+        bench.call(|state, turn| closings.advance(&state.refill, &mut state.transfers, turn))
     }
 
     /// The owners with which this node compares.
@@ -63,12 +66,9 @@ impl Node {
     #[track_caller]
     fn compared(&mut self, peers: &[u64], result: JobResult) {
         assert_eq!(self.comparing(), peers);
-        self.bench.state.transfers.on_loss();
-        let configuration = self.bench.record().configuration(VNODE);
         for peer in peers {
             let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer: NodeId(*peer) };
-            let (purpose, result) = (Purpose::Close, Ok(result));
-            let ended = Ended { id, purpose, configuration, result, bytes: 5 };
+            let ended = self.bench.end(id, Purpose::Close, result, 5);
             self.closings.on_ended(&ended, self.bench.now());
         }
     }
@@ -114,7 +114,7 @@ fn a_removal_waits_for_an_owner_that_is_away_unless_it_is_dead() {
         assert_eq!(node.advance(), if is_dead { enter } else { Vec::new() });
         node.bench.follow(with_dead(JOINT));
         node.advance();
-        assert_eq!(node.comparing(), if is_dead { vec![3] } else { vec![2, 3] });
+        assert_eq!(node.comparing(), if is_dead { vec![3] } else { Vec::new() });
     }
 }
 
@@ -122,7 +122,7 @@ fn a_removal_waits_for_an_owner_that_is_away_unless_it_is_dead() {
 fn a_joint_configuration_ends_if_an_owner_is_being_refilled_and_begins_again_later() {
     let mut node = Node::new(removing(JOINT));
     assert_eq!(node.advance(), []);
-    node.compared(&[1, 2, 3], JobResult { is_gathered: false, is_trusted: false, ..WHOLE });
+    node.compared(&[1, 2, 3], JobResult { pulled: Pulled::Part, is_trusted: false, ..WHOLE });
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
     node.bench.follow(removing(AFTER));
     assert_eq!(node.advance(), []);
@@ -144,9 +144,9 @@ fn a_joint_configuration_that_takes_too_long_is_abandoned() {
 #[test]
 fn a_driver_that_distrusts_its_data_removes_nothing() {
     let mut node = Node::new(removing(BEFORE));
-    node.bench.state.recovery.add(&[VNODE], None);
+    node.bench.state.refill.add(&[VNODE], Cause::Learning, Scope::All, Era(2));
     assert_eq!(node.advance(), []);
     let mut node = Node::new(removing(JOINT));
-    node.bench.state.recovery.add(&[VNODE], None);
+    node.bench.state.refill.add(&[VNODE], Cause::Learning, Scope::All, Era(2));
     assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
 }

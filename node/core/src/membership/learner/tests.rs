@@ -3,10 +3,13 @@ mod openings;
 use quoit_ring::layout::{MOVES_PER_CHANGE_MAX, PlannedMove};
 use quoit_ring::{ConflictPolicy, HybridTime, Member, Placement};
 
-use super::super::version::VERSION_MS;
-use super::progress::JOINT_MS_MAX;
+use quoit_storage::store::Cause;
+use quoit_storage::stored::Era;
+
+use super::super::joint::{COMPLETE_AGAIN_MS, JOINT_MS_MAX, VERSION_MS};
 use super::*;
 use crate::messages::peer::PeerMessage;
+use crate::repair::anti_entropy::Pulled;
 use crate::repair::anti_entropy::transfer::{JobResult, TransferId};
 use crate::turn::bench::{Bench, OWN, WHOLE, move_of, record};
 
@@ -34,8 +37,12 @@ fn moving(number: ConfigurationNumber) -> ClusterRecord {
 }
 
 impl Node {
-    fn waits(&self) -> Vec<Wait> {
-        self.learner.waits(self.bench.record(), &self.bench.cluster.liveness).into_iter().collect()
+    fn waits(&self) -> Vec<Reason> {
+        let (record, cluster) = (self.bench.record(), &self.bench.cluster);
+        self.learner
+            .waits(record, &Rule::new(record, OWN, self.bench.now()), cluster)
+            .into_iter()
+            .collect()
     }
 
     fn new(record: ClusterRecord) -> Self {
@@ -45,7 +52,7 @@ impl Node {
     fn advance(&mut self) -> Vec<Change> {
         let Self { bench, learner } = self;
         bench.call(|state, turn| {
-            learner.advance(&mut state.recovery, &mut state.transfers, turn, &state.floors)
+            learner.advance(&mut state.refill, &mut state.transfers, turn, &state.floors)
         })
     }
 
@@ -61,10 +68,8 @@ impl Node {
     #[track_caller]
     fn copied(&mut self, purpose: Purpose, peer: NodeId, bytes: u64, result: JobResult) {
         assert!(self.is_copying_from(peer));
-        self.bench.state.transfers.on_loss();
         let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
-        let configuration = self.bench.record().configuration(VNODE);
-        let ended = Ended { id, purpose, configuration, result: Ok(result), bytes };
+        let ended = self.bench.end(id, purpose, result, bytes);
         self.learner.on_ended(&ended, self.bench.now());
     }
 
@@ -78,7 +83,7 @@ impl Node {
     fn trust(&mut self) {
         let Self { bench, learner } = self;
         bench.call(|state, turn| {
-            state.recovery.on_trusted(VNODE, true);
+            state.refill.on_trusted(VNODE, true);
             assert!(learner.on_trusted(VNODE, true, turn, &mut state.dots));
         });
     }
@@ -111,13 +116,13 @@ fn completed() -> Node {
 #[test]
 fn nothing_is_copied_before_the_store_distrusts_the_virtual_node() {
     let mut node = Node::new(moving(BEFORE));
-    node.bench.state.recovery = Recovery::default();
+    node.bench.state.refill = Refill::default();
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.asked(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.refill, None).collect();
     assert_eq!(to_distrust, [VNODE]);
-    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
-    assert_eq!(node.learner.to_distrust(&node.bench.state.recovery, None).count(), 0);
+    node.bench.state.refill.lose(&[VNODE], Era(1));
+    assert_eq!(node.learner.to_distrust(&node.bench.state.refill, None).count(), 0);
     node.advance();
     assert!(node.is_copying_from(NodeId(1)));
 }
@@ -164,7 +169,7 @@ fn a_virtual_node_with_many_writes_enters_when_passes_get_no_shorter() {
 fn only_a_whole_copy_from_a_trusted_source_without_a_higher_floor_is_trusted() {
     for (result, is_whole) in [
         (WHOLE, true),
-        (JobResult { is_gathered: false, ..WHOLE }, false),
+        (JobResult { pulled: Pulled::Part, ..WHOLE }, false),
         (JobResult { is_trusted: false, ..WHOLE }, false),
         (JobResult { catches_up_to: Some(FLOOR), ..WHOLE }, false),
     ] {
@@ -256,9 +261,9 @@ fn an_operator_is_asked_to_accept_a_loss_if_too_few_other_owners_are_left() {
     record.layout.as_mut().expect("it has one").dead = vec![NodeId(2), SOURCE];
     node.bench.follow(record.clone());
     node.advance();
-    assert_eq!(node.waits(), [Wait::Returned(NodeId(2))]);
+    assert_eq!(node.waits(), [Reason::Returned(NodeId(2))]);
     [NodeId(2), SOURCE].into_iter().for_each(|id| node.bench.cluster.liveness.on_disconnected(id));
-    assert_eq!(node.waits(), [Wait::AcceptedLoss], "only n1 has the data");
+    assert_eq!(node.waits(), [Reason::AcceptedLoss], "only n1 has the data");
     node.bench.accept_loss();
     node.advance();
     assert_eq!(node.waits(), []);
@@ -269,8 +274,8 @@ fn an_accepted_loss_does_not_leave_out_an_owner_that_is_away_for_a_moment() {
     let mut record = moving(JOINT);
     record.layout.as_mut().expect("it has one").dead = vec![NodeId(2), SOURCE];
     let mut node = Node::new(record);
-    node.advance();
     node.bench.accept_loss();
+    node.advance();
     for owner in [1, 2] {
         node.bench.cluster.liveness.on_disconnected(NodeId(owner));
     }
@@ -311,7 +316,7 @@ fn a_source_that_does_not_hand_over_the_writes_is_not_awaited_forever() {
 #[test]
 fn a_node_that_restarts_with_a_trusted_copy_in_a_joint_configuration_continues() {
     let mut node = Node::new(moving(JOINT));
-    node.bench.state.recovery = Recovery::default();
+    node.bench.state.refill = Refill::default();
     assert_eq!(node.advance(), []);
     node.take_over();
 }
@@ -350,7 +355,7 @@ fn after_an_abandoned_move_the_store_distrusts_the_copy_again() {
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
     assert!(!node.is_copying_from(NodeId(1)));
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.refill, None).collect();
     assert_eq!(to_distrust, [VNODE]);
 }
 
@@ -365,8 +370,8 @@ fn a_learner_copies_again_after_an_abandoned_move() {
     assert_eq!(node.advance(), [Change::Finish(vec![(VNODE, JOINT)])]);
     node.bench.follow(moving(AFTER));
     assert_eq!(node.advance(), []);
-    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.recovery, None).collect();
-    node.bench.state.recovery.add(&to_distrust, None);
+    let to_distrust: Vec<_> = node.learner.to_distrust(&node.bench.state.refill, None).collect();
+    node.bench.state.refill.add(&to_distrust, Cause::Learning, Scope::All, Era(2));
     let mut joint_again = moving(JOINT);
     joint_again.configurations = vec![ConfigurationNumber(AFTER.0 + 1)];
     node.bench.follow(joint_again);
@@ -388,7 +393,7 @@ fn an_owner_that_loses_data_which_is_needed_ends_the_joint_configuration() {
         node.advance();
         node.bench.follow(with(JOINT, policy));
         node.advance();
-        let lost = JobResult { is_gathered: false, is_trusted: false, ..WHOLE };
+        let lost = JobResult { pulled: Pulled::Part, is_trusted: false, ..WHOLE };
         node.copied(Purpose::Complete, owner, 0, lost);
         assert_eq!(node.advance(), [Change::Abandon(vec![(VNODE, JOINT)])]);
     }
@@ -398,7 +403,7 @@ fn an_owner_that_loses_data_which_is_needed_ends_the_joint_configuration() {
 fn a_learner_that_loses_its_data_copies_everything_again() {
     let mut node = completed();
     node.learner.on_loss(node.bench.now());
-    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.refill.lose(&[VNODE], Era(1));
     node.advance();
     assert!(!node.is_trusting());
     assert!(node.is_copying_from(SOURCE));
@@ -411,16 +416,13 @@ fn a_version_begins_a_limited_number_of_joint_configurations() {
         let mut node = Node::new(record.clone());
         node.learner.set_free_disk(Some(FREE_DISK_PERMILLE_MIN - 1));
         assert_eq!(node.advance(), []);
-        assert_eq!(node.waits(), [Wait::FreeDisk]);
+        assert_eq!(node.waits(), [Reason::FreeDisk]);
         assert_eq!(node.bench.asked(), [], "too little of the disk is free");
         let now = node.bench.now();
         for (vnode, progress) in &mut node.learner.moves {
             progress.on_fill_begun(&record, SOURCE);
             let id = TransferId { vnode: *vnode, placement: Placement::new(3), peer: SOURCE };
-            let configuration = record.configuration(*vnode);
-            let result = Ok(WHOLE);
-            progress
-                .on_ended(&Ended { id, purpose: Purpose::Fill, configuration, result, bytes }, now);
+            progress.on_ended(&node.bench.end(id, Purpose::Fill, WHOLE, bytes), now);
         }
         let changes = node.advance();
         let [Change::Enter(entered)] = &changes[..] else { panic!("{changes:?}") };

@@ -1,6 +1,7 @@
-use quoit_ring::TableId;
+use quoit_ring::{NodeId, TableId};
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::Survey;
+use quoit_storage::stored::Era;
 
 use super::*;
 use crate::repair::anti_entropy::transfer::JobResult;
@@ -18,19 +19,14 @@ impl Node {
     /// The store trusts the virtual node, as that of a former owner does.
     fn new(record: ClusterRecord) -> Self {
         let mut bench = Bench::new(record);
-        bench.state.recovery = Recovery::default();
+        bench.state.refill = Refill::default();
         Self { bench, leftovers: Leftovers::default() }
     }
 
     fn advance(&mut self) -> Vec<VnodeIndex> {
         let Self { bench, leftovers } = self;
         bench.call(|state, turn| {
-            leftovers.advance(
-                &state.recovery,
-                &mut state.transfers,
-                turn,
-                &mut state.leftover_vnodes,
-            )
+            leftovers.advance(&state.refill, &mut state.transfers, turn, &mut state.leftover_vnodes)
         })
     }
 
@@ -64,11 +60,8 @@ impl Node {
     /// Ends the final exchange.
     fn sent(&mut self, result: JobResult) {
         let peer = self.receiver().expect("data is being sent");
-        self.bench.state.transfers.on_loss();
         let id = TransferId { vnode: VNODE, placement: Placement::new(3), peer };
-        let configuration = self.bench.record().configuration(VNODE);
-        let (purpose, result) = (Purpose::GiveUp, Ok(result));
-        let ended = Ended { id, purpose, configuration, result, bytes: 5 };
+        let ended = self.bench.end(id, Purpose::GiveUp, result, 5);
         self.leftovers.on_ended(&ended, self.bench.now());
     }
 }
@@ -96,7 +89,7 @@ fn a_former_owner_deletes_its_data_only_after_the_present_owners_have_it() {
     node.bench.at_ms += kept_ms;
     assert_eq!(node.advance(), [VNODE]);
     assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
-    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.refill.lose(&[VNODE], Era(1));
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::from([VNODE]));
 }
@@ -104,7 +97,7 @@ fn a_former_owner_deletes_its_data_only_after_the_present_owners_have_it() {
 #[test]
 fn distrusted_data_of_a_former_owner_is_deleted_only_after_an_owner_has_it() {
     let mut node = Node::new(record(1, Vec::new()));
-    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.refill.lose(&[VNODE], Era(1));
     assert_eq!(node.advance(), []);
     assert!(node.look(true));
     assert_eq!(node.advance(), []);
@@ -141,7 +134,7 @@ fn a_virtual_node_without_keys_stays_trusted() {
 fn what_this_node_copies_for_a_move_is_not_deleted() {
     let moving = record(1, vec![move_of(0, 2, false)]);
     let mut node = Node::new(moving);
-    node.bench.state.recovery.begin([(VNODE, Distrust::All)].into_iter());
+    node.bench.state.refill.lose(&[VNODE], Era(1));
     assert_eq!(node.advance(), []);
     assert_eq!(node.bench.state.leftover_vnodes.to_delete, BTreeSet::new());
     // The plan is cancelled.
@@ -214,10 +207,11 @@ fn the_data_of_a_sloppy_table_goes_to_a_majority_of_the_owners() {
     node.advance();
     assert!(node.look(true));
     let mut receivers = BTreeSet::new();
+    node.advance();
     while !node.leftovers.is_sent(VNODE) {
-        node.advance();
         assert!(receivers.insert(node.receiver()), "an owner gets it twice");
         node.sent(JobResult { is_scattered: true, ..WHOLE });
+        node.advance();
     }
     assert_eq!(receivers.len(), 2);
 }

@@ -92,7 +92,7 @@ impl NodeCore {
         }
         let mut turn = turn!(self, now, effects);
         let kind = message.kind();
-        let distrust = |vnode| self.shard.recovery.distrust(vnode);
+        let distrust = |vnode| self.shard.refill.distrust(vnode);
         let waits_for_writes = message.first_comparisons().iter().any(|&compared| {
             self.shard.membership.coordination.delays_removal(compared, &turn)
                 && self.shard.operations.is_writing(|vnode| vnode == compared.0)

@@ -1,49 +1,32 @@
-//! One exchange with one peer: finds the virtual nodes that differ, and runs a few jobs at a time that make them equal.
+//! One exchange with one peer: finds the virtual nodes that differ (`roots`), and has a few transfers at a time make them equal. It takes
+//! turns with other exchanges (`turns`).
 //!
-//! - `roots`: which virtual nodes differ;
-//! - `requests`: messages to the peer and to the storage worker, their deadlines, and how they are sent again;
-//! - `turns`: how exchanges avoid bringing the same data;
-//! - `fence`: under which records and configuration numbers the comparison continues.
+//! There may be a new version of the record every second, while members join or leave. So the two replicas need not follow the same
+//! one. Each virtual node must have the same configuration number at both instead, from the comparison of the roots to the last step.
+//! If the number changes, only the transfer of this virtual node ends, and nothing is reported for it.
 
-mod fence;
-mod requests;
 mod roots;
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use quoit_protocol::status::RunningExchange;
-use quoit_ring::{ConfigurationNumber, Epoch, HybridTime, NodeId, Placement, VnodeIndex};
-use quoit_storage::layout::StoredKey;
+use quoit_ring::{ConfigurationNumber, HybridTime, NodeId, Placement, VnodeIndex};
+use quoit_storage::store::Root;
 
-use self::requests::refusal_of;
 use self::roots::wanted_vnodes;
-use super::job::{
-    Failure, Job, JobContext, JobResult, Step, Transferred, bytes_of_changes, bytes_of_row,
-};
+pub(super) use self::turns::may_be_declined;
+use super::job::{Failure, Job, JobResult, Transferred};
 use super::pending_request::PendingRequest;
-use super::serve::has_later_table;
-use super::{ExchangeContext, Merged, Wanted};
-use crate::event::StorageAnswer;
-use crate::messages::peer::{PeerMessage, Refusal};
-use crate::repair::window::{RoundTrip, Window};
+use super::transfer::{TransferId, Transfers};
+use super::{Wanted, head};
+use crate::shard::pacing::Pacing;
 use crate::time::Instant;
 use crate::turn::Turn;
-
-/// The part of an exchange that a request belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Requester {
-    /// The comparison of roots.
-    Roots,
-    /// The job of this virtual node.
-    Job(VnodeIndex),
-}
 
 /// An exchange with one peer.
 pub(super) struct Exchange {
     peer: NodeId,
-    /// The version of the record that the exchange follows.
-    epoch: Epoch,
     /// When the exchange began, in hybrid time.
     since: HybridTime,
     /// When the exchange began, by this node's monotonic clock.
@@ -54,7 +37,6 @@ pub(super) struct Exchange {
     vnodes: usize,
     /// Number of virtual nodes that are finished: they are equal, or left to the next exchange.
     done: usize,
-    round_trip: RoundTrip,
     /// Whether virtual nodes that the peer distrusts are left to its refill, and whether there were any.
     may_skip: bool,
     pub(super) has_skipped: bool,
@@ -74,20 +56,13 @@ pub(super) struct Exchange {
     chunks: VecDeque<(usize, usize)>,
     /// The chunk whose roots are being compared.
     comparing: Option<(usize, usize)>,
-    /// The virtual nodes of that chunk that this replica distrusts.
-    distrusted: BTreeSet<VnodeIndex>,
-    /// This replica's floors for the virtual nodes of that chunk.
-    floors: BTreeMap<VnodeIndex, HybridTime>,
+    /// This replica's roots of that chunk.
+    own_roots: Vec<Root>,
     /// The request that compares roots.
-    roots: PendingRequest,
+    pub(super) roots: PendingRequest,
     /// Virtual nodes that differ and wait for a job, each with the floor under which it is compared, and with what the
     /// comparison of the roots has shown.
     waiting: VecDeque<(VnodeIndex, HybridTime, JobResult)>,
-    jobs: BTreeMap<VnodeIndex, (Job, PendingRequest)>,
-    /// Keys that need a rebuild at one of the two replicas, and whether that is the peer.
-    unknown: Vec<(bool, StoredKey)>,
-    /// Whether promises have kept this replica from merging keys of `register` tables.
-    is_blocked: bool,
     /// What the jobs that have ended have transferred.
     transferred: Transferred,
 }
@@ -116,13 +91,11 @@ impl Exchange {
         }
         let mut exchange = Self {
             peer,
-            epoch: record.epoch,
             since,
             began: turn.now.instant,
             wanted,
             vnodes,
             done: 0,
-            round_trip: RoundTrip::default(),
             may_skip: may_skip && wanted.is_none(),
             has_skipped: false,
             stands_back_until: Instant::default(),
@@ -133,13 +106,9 @@ impl Exchange {
             configurations: Vec::new(),
             chunks: VecDeque::new(),
             comparing: None,
-            distrusted: BTreeSet::new(),
-            floors: BTreeMap::new(),
+            own_roots: Vec::new(),
             roots: PendingRequest::default(),
             waiting: VecDeque::new(),
-            jobs: BTreeMap::new(),
-            unknown: Vec::new(),
-            is_blocked: false,
             transferred: Transferred::default(),
         };
         exchange.begin_placement(turn);
@@ -157,73 +126,86 @@ impl Exchange {
     }
 
     /// Progress, for `quoit repair status`.
-    pub(super) fn status(&self) -> RunningExchange {
+    pub(super) fn status(&self, transfers: &Transfers) -> RunningExchange {
         let count = |vnodes: usize| u32::try_from(vnodes).unwrap_or(u32::MAX);
-        let transferred = self.transferred();
+        let running = transfers.jobs().filter(|(id, ..)| id.peer == self.peer);
+        let transferred =
+            running.fold(self.transferred, |sum, (_, job, _)| sum.plus(job.transferred));
         RunningExchange {
             began: self.since,
             vnodes: count(self.vnodes),
             left: count(self.vnodes.saturating_sub(self.done)),
             keys: transferred.keys_in + transferred.keys_out,
-            bytes: transferred.bytes_in + transferred.bytes_out,
+            bytes: transferred.bytes(),
         }
     }
 
-    /// What all jobs have transferred, the running ones included.
-    pub(super) fn transferred(&self) -> Transferred {
-        self.jobs.values().fold(self.transferred, |sum, (job, _)| sum.plus(job.transferred))
+    /// Ends the transfers that are left. Returns what all have transferred.
+    pub(super) fn end(self, transfers: &mut Transfers, turn: &mut Turn<'_>) -> Transferred {
+        transfers.end_all_with(self.peer, &Failure::OtherRecord, turn);
+        let ended = transfers.take_ended_with(self.peer);
+        ended.iter().fold(self.transferred, |sum, it| sum.plus(it.transferred))
     }
 
-    /// Whether promises have kept this replica from merging keys. The next exchange finds those that no round has
-    /// settled until then.
-    pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked
+    /// When [`Exchange::resume`] is to be called.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.roots.next_deadline().into_iter().chain(self.look_at).min()
     }
 
-    /// Takes the keys that need a rebuild at one of the two replicas, each with whether that is the peer.
-    pub(super) fn take_unknown(&mut self) -> Vec<(bool, StoredKey)> {
-        std::mem::take(&mut self.unknown)
-    }
-
-    /// Sends the messages that had to wait, and begins new work.
+    /// Takes the transfers that have ended, and begins new work.
     pub(super) fn resume(
         &mut self,
-        context: &mut ExchangeContext<'_>,
+        transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
-        self.follow_record(context, turn)?;
-        self.send_held(context, turn);
-        self.begin_work(context, turn)
+        let mut failure = None;
+        for ended in transfers.take_ended_with(self.peer) {
+            self.transferred = self.transferred.plus(ended.transferred);
+            match ended.result {
+                // If the owners have changed, the next exchange compares the virtual node again.
+                Ok(_) | Err(Failure::OtherRecord) => self.done += 1,
+                Err(Failure::Declined(floor, result)) => {
+                    self.stand_back((ended.id.vnode, floor, result), turn)
+                }
+                Err(other) => failure = Some(other.to_string()),
+            }
+        }
+        if turn.cluster.is_relabelling {
+            failure =
+                Some("this node is relabelling the keys of a table whose N has changed".to_owned());
+        }
+        failure.map_or(Ok(()), |it| Err(Failure::Refused(it)))?;
+        self.resume_roots(transfers, turn)?;
+        self.begin_work(transfers, turn, pacing)
     }
 
-    fn window(&self, context: &ExchangeContext<'_>, turn: &Turn<'_>) -> Window {
-        self.round_trip.window(context.bucket.rate(context.is_busy), self.peer, turn.cluster)
-    }
-
-    /// Begins as many jobs as the window allows, and compares more roots while few virtual nodes wait for a job. Once a
+    /// Begins as many transfers as the window allows, and compares more roots while few virtual nodes wait for one. Once a
     /// placement is done, the next one begins.
     fn begin_work(
         &mut self,
-        context: &mut ExchangeContext<'_>,
+        transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
-        let jobs_max = self.window(context, turn).jobs;
+        let jobs_max =
+            transfers.window(self.peer, transfers.is_busy(self.peer, turn, pacing), turn).jobs;
         while !self.is_over() {
-            if let Some(at) = self.next_waiting(context, turn.instant())
-                && self.jobs.len() < jobs_max
-                && let Some((vnode, floor, result)) = self.waiting.remove(at)
+            let running = transfers.count_with(self.peer);
+            if let Some(at) = self.next_waiting(transfers, turn.instant())
+                && running < jobs_max
+                && let Some(waiting) = self.waiting.remove(at)
             {
-                self.begin_job(vnode, floor, result, context, turn)?;
+                self.begin_job(waiting, transfers, turn, pacing)?;
                 continue;
             }
             let has_room = self.waiting.len() < jobs_max && self.comparing.is_none();
             if has_room && let Some(chunk) = self.chunks.pop_front() {
-                self.read_roots(chunk, context, turn);
+                self.read_roots(chunk, transfers, turn);
                 continue;
             }
-            // Jobs are known by their virtual node alone, and report under the first placement. So the next placement
-            // begins only when no work of this one is left.
-            if self.comparing.is_some() || !self.jobs.is_empty() || !self.waiting.is_empty() {
+            // A declined transfer waits again, under the first placement. So the next one begins only when no work of this one is left.
+            if self.comparing.is_some() || running > 0 || !self.waiting.is_empty() {
                 break;
             }
             self.placements.pop_front();
@@ -234,218 +216,43 @@ impl Exchange {
 
     fn begin_job(
         &mut self,
-        vnode: VnodeIndex,
-        floor: HybridTime,
-        result: JobResult,
-        context: &mut ExchangeContext<'_>,
+        (vnode, floor, result): (VnodeIndex, HybridTime, JobResult),
+        transfers: &mut Transfers,
         turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
     ) -> Result<(), Failure> {
-        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-        // The owners may have changed while the virtual node waited for a job. Then it is left to the next exchange.
-        if !self.is_current(vnode, record) {
+        let (id, configuration) = (self.id(vnode), record.configuration(vnode));
+        // The owners may have changed while the virtual node waited. Then it is left to the next exchange.
+        if !self
+            .shared
+            .binary_search(&vnode)
+            .is_ok_and(|at| self.configurations[at] == configuration)
+        {
             self.done += 1;
             return Ok(());
         }
-        let mut job = Job::new(vnode, placement, floor, result);
-        let step = match self.stand_back_ms {
+        let mut job = Job::new(vnode, id.placement, floor, result);
+        let first = match self.stand_back_ms {
             0 => job.begin(record),
-            _ => job.knock(self.head(Requester::Job(vnode), turn)),
+            _ => job.knock(head(id.placement, Some(configuration), turn)),
         };
-        self.jobs.insert(vnode, (job, PendingRequest::default()));
-        self.execute(vnode, step, context, turn);
+        transfers.begin_job(
+            (id, configuration),
+            (self.since, self.began),
+            (job, first),
+            turn,
+            pacing,
+        );
         Ok(())
     }
 
-    /// Handles an answer of the storage worker.
-    pub(super) fn on_storage(
-        &mut self,
-        requester: Requester,
-        answer: StorageAnswer,
-        context: &mut ExchangeContext<'_>,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), Failure> {
-        match (requester, answer) {
-            (Requester::Roots, StorageAnswer::Roots(roots)) => {
-                self.on_own_roots(roots, context, turn);
-                Ok(())
-            }
-            (Requester::Roots, _) => {
-                Err(Failure::Refused("the storage worker is overloaded".to_owned()))
-            }
-            (Requester::Job(vnode), answer) => {
-                self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_storage(answer, job_context)
-                })
-            }
-        }
+    /// The placement that is being compared.
+    fn placement(&self) -> Placement {
+        self.placements.front().copied().unwrap_or(Placement::NONE)
     }
 
-    /// Handles an answer of the peer.
-    pub(super) fn on_peer(
-        &mut self,
-        requester: Requester,
-        message: PeerMessage,
-        context: &mut ExchangeContext<'_>,
-        turn: &mut Turn<'_>,
-    ) -> Result<(), Failure> {
-        if let Some(refusal @ (Refusal::WrongConfiguration | Refusal::Overloaded)) =
-            refusal_of(&message)
-        {
-            return self.on_temporary_refusal(requester, refusal.clone(), context, turn);
-        }
-        self.follow_record(context, turn)?;
-        self.jobs.values_mut().for_each(|(_, pending)| pending.on_progress(turn.instant()));
-        match (requester, message) {
-            (Requester::Roots, PeerMessage::RootsCompared(compared)) => {
-                self.round_trip.note(turn.instant().ms_since(self.roots.sent_at));
-                self.on_roots_compared(compared.result?, context, turn)?;
-                self.roots = PendingRequest::default();
-                self.begin_work(context, turn)
-            }
-            (Requester::Job(vnode), PeerMessage::NodesCompared(compared)) => {
-                let differ = compared.result?;
-                self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_nodes_compared(differ, job_context)
-                })
-            }
-            (Requester::Job(vnode), PeerMessage::ChangesListed(listed)) => {
-                let listed = listed.result?;
-                context.charge(bytes_of_changes(&listed.0), turn);
-                self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_changes_listed(listed, job_context)
-                })
-            }
-            (Requester::Job(vnode), PeerMessage::Reconciled(reconciled)) => {
-                let differences = reconciled.result?;
-                let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-                if has_later_table(record, &differences.rows) {
-                    // This replica would skip the rows of such a table, and report that it has everything.
-                    return self.on_temporary_refusal(
-                        requester,
-                        Refusal::WrongConfiguration,
-                        context,
-                        turn,
-                    );
-                }
-                context.charge(differences.rows.iter().map(bytes_of_row).sum(), turn);
-                self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_differences(differences, job_context)
-                })
-            }
-            (Requester::Job(vnode), PeerMessage::Pushed(pushed)) => {
-                let merged = match pushed.result {
-                    // A peer whose disk is full or has failed can still send what it holds.
-                    Err(Refusal::Storage(_)) => vec![false],
-                    result => result?,
-                };
-                self.continue_job(vnode, context, turn, |job, job_context| {
-                    job.on_pushed(&merged, job_context)
-                })
-            }
-            _ => Err(Failure::Malformed("an answer that was not asked for")),
-        }
-    }
-
-    /// Reports that everything that the peer could read of a virtual node is durable here, if that is the case.
-    fn report_merged(
-        &self,
-        vnode: VnodeIndex,
-        result: JobResult,
-        context: &mut ExchangeContext<'_>,
-    ) {
-        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-        let JobResult {
-            is_gathered,
-            lacks_only_damaged,
-            is_trusted,
-            is_scattered,
-            catches_up_to,
-            ..
-        } = result;
-        if !is_gathered && !lacks_only_damaged {
-            return;
-        }
-        let (peer, since, began) = (self.peer, self.since, self.began);
-        context.merged.push(Merged {
-            vnode,
-            placement,
-            peer,
-            is_trusted,
-            since,
-            began,
-            is_scattered,
-            catches_up_to,
-            lacks_damaged: lacks_only_damaged,
-        });
-    }
-
-    /// Gives an answer to the job that waits for it, and carries out what the job asks for next.
-    fn continue_job(
-        &mut self,
-        vnode: VnodeIndex,
-        context: &mut ExchangeContext<'_>,
-        turn: &mut Turn<'_>,
-        on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
-    ) -> Result<(), Failure> {
-        self.follow_record(context, turn)?;
-        let head = self.head(Requester::Job(vnode), turn);
-        let bytes_max = self.window(context, turn).message_bytes(self.jobs.len());
-        let bytes_max = bytes_max.min(self.round_trip.message_bytes_max(context.is_busy));
-        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-        // The new record may have ended the job.
-        let Some((job, pending)) = self.jobs.get_mut(&vnode) else {
-            return self.begin_work(context, turn);
-        };
-        *pending = PendingRequest::default();
-        let step = on_answer(job, &JobContext { record, head, bytes_max })?;
-        self.unknown.append(&mut job.unknown);
-        self.is_blocked |= job.is_blocked;
-        self.execute(vnode, step, context, turn);
-        self.begin_work(context, turn)
-    }
-
-    fn execute(
-        &mut self,
-        vnode: VnodeIndex,
-        step: Step,
-        context: &mut ExchangeContext<'_>,
-        turn: &mut Turn<'_>,
-    ) {
-        match step {
-            Step::Storage(request) => {
-                self.ask_storage(Requester::Job(vnode), request, context, turn);
-            }
-            Step::Peer { message, is_paced } => {
-                let now = turn.instant();
-                // The time is taken before this message is charged, so its own bytes delay only the messages after it.
-                let ready = match is_paced {
-                    true => context.ready_at(turn),
-                    false => now,
-                };
-                if let PeerMessage::Push(push) = &message {
-                    context.charge(push.rows.iter().map(bytes_of_row).sum(), turn);
-                }
-                if ready > now {
-                    return self.hold(vnode, message, ready);
-                }
-                self.ask_peer(Requester::Job(vnode), message, context, turn);
-            }
-            Step::Done(result) => {
-                self.end_job(vnode, context);
-                self.report_merged(vnode, result, context);
-            }
-        }
-    }
-
-    /// Ends the job of a virtual node. Without a report of its result, the next exchange compares the virtual node
-    /// again.
-    fn end_job(&mut self, vnode: VnodeIndex, context: &mut ExchangeContext<'_>) {
-        let Some((job, _)) = self.jobs.remove(&vnode) else { return };
-        self.done += 1;
-        self.transferred = self.transferred.plus(job.transferred);
-        // A late answer must not reach another job of this virtual node, for the next placement.
-        let of_job = (context.peer, Requester::Job(vnode));
-        context.requests.retain(|_, waiting| *waiting != of_job);
+    fn id(&self, vnode: VnodeIndex) -> TransferId {
+        TransferId { vnode, placement: self.placement(), peer: self.peer }
     }
 }

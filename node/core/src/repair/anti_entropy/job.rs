@@ -6,9 +6,8 @@
 //!    the two stores may tell (`newest`).
 //! 3. It compares these keys, and all keys of the other leaves, range by range, and merges the differences in both directions (`ranges`).
 //!
-//! A job is a state machine without I/O. It returns one [`Step`] at a time, and the exchange calls it again with the
-//! answer. The exchange runs several jobs at once, and keeps their request numbers and deadlines. A transfer
-//! ([`super::transfer`]) runs one.
+//! A job is a state machine without I/O. It returns one [`Step`] at a time, and its transfer ([`super::transfer`]) calls it again with
+//! the answer.
 
 mod changes;
 mod newest;
@@ -71,17 +70,9 @@ pub(super) struct Job {
     authority: Option<HybridTime>,
     /// Whether the part of a range that is being compared has keys that are incomplete here.
     has_incomplete: bool,
-    /// Whether the peer could not send keys because they are damaged.
-    has_met_damage: bool,
-    /// Whether an operator has accepted that nobody can rebuild damaged keys. What is left of them is merged all the same.
-    pub(super) is_damage_accepted: bool,
-    /// Whether a trusted replica, this one or the peer, has damaged or incomplete keys.
-    pub(super) has_seen_damage: bool,
     /// Keys that need a rebuild at one of the two replicas, and whether that is the peer. They are incomplete there, or
     /// a promise keeps the replica from merging them.
     pub(super) unknown: Vec<(bool, StoredKey)>,
-    /// Whether promises have kept this replica from merging keys of `register` tables.
-    pub(super) is_blocked: bool,
     pub(super) transferred: Transferred,
     /// Number of keys in which the peer was ahead.
     pub(super) gained: usize,
@@ -98,6 +89,8 @@ pub(crate) struct Transferred {
     pub(crate) bytes_in: u64,
     /// Bytes of keys and values sent to the peer.
     pub(crate) bytes_out: u64,
+    /// Keys of `register` tables that promises have kept this replica from merging.
+    pub(crate) keys_blocked: u64,
 }
 
 impl Transferred {
@@ -107,7 +100,12 @@ impl Transferred {
             keys_out: self.keys_out + other.keys_out,
             bytes_in: self.bytes_in + other.bytes_in,
             bytes_out: self.bytes_out + other.bytes_out,
+            keys_blocked: self.keys_blocked + other.keys_blocked,
         }
+    }
+
+    pub(crate) fn bytes(self) -> u64 {
+        self.bytes_in + self.bytes_out
     }
 }
 
@@ -139,15 +137,30 @@ enum State {
     Pushing { left: VecDeque<StoredKey>, sent: usize },
 }
 
+/// How much of what the peer holds is durable here. Later variants are more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pulled {
+    /// This replica has only given.
+    Unasked,
+    Part,
+    /// Everything but keys that are damaged at the peer.
+    Undamaged,
+    All,
+}
+
+impl Pulled {
+    /// Lowers the amount to `rest`, unless the keys of a step are `complete`.
+    pub(super) fn unless(&mut self, complete: bool, rest: Self) {
+        if !complete {
+            *self = rest.min(*self);
+        }
+    }
+}
+
 /// What is known about a virtual node after a job. Equal roots have the same result without a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct JobResult {
-    /// This replica holds everything that the peer holds.
-    pub(crate) is_gathered: bool,
-    /// This replica holds everything but keys that are damaged at the peer. `is_gathered` is false then.
-    pub(crate) lacks_only_damaged: bool,
-    /// The other fields leave out damaged keys, whose loss an operator has accepted.
-    pub(crate) ignores_damage: bool,
+    pub(crate) pulled: Pulled,
     /// The peer trusts its virtual node: it has lost nothing there.
     pub(crate) is_trusted: bool,
     /// This replica trusts its virtual node, and the peer holds everything that this replica holds. A former owner
@@ -189,6 +202,9 @@ pub(crate) enum Failure {
     /// The two replicas follow different versions of the cluster record.
     #[error("the two follow different versions of the cluster record")]
     OtherRecord,
+    /// The peer fetches the differences itself. A job under this floor, with this result, may begin again later.
+    #[error("it fetches the differences itself")]
+    Declined(HybridTime, JobResult),
     /// The peer sent what a correct node never sends.
     #[error("it sent {0}")]
     Malformed(&'static str),
@@ -236,11 +252,7 @@ impl Job {
             result,
             authority: None,
             has_incomplete: false,
-            has_met_damage: false,
-            is_damage_accepted: false,
-            has_seen_damage: false,
             unknown: Vec::new(),
-            is_blocked: false,
             transferred: Transferred::default(),
             gained: 0,
         }

@@ -1,15 +1,25 @@
-//! The one request that a part of an exchange, or a transfer, waits for: its deadline, and how it is sent again after a
+//! The one request that a transfer, or the comparison of an exchange's roots, waits for: its deadline, and how it is sent again after a
 //! temporary refusal.
 
-use super::job::bytes_of_row;
-use super::{ROW_BYTES_MAX, STEP_MS};
-use crate::messages::peer::{LINK_BYTES_PER_SECOND_MIN, PeerMessage};
+use quoit_ring::NodeId;
+
+use super::job::{Failure, bytes_of_row};
+use super::{ROW_BYTES_MAX, STEP_MS, head};
+use crate::event::{Effect, StorageRequest, Tag};
+use crate::messages::peer::{LINK_BYTES_PER_SECOND_MIN, PeerMessage, Refusal, RepairHead};
 use crate::time::Instant;
+use crate::turn::Turn;
+
+/// How long after a temporary refusal a message is sent again, in milliseconds. The peer was overloaded, or one of the two replicas did
+/// not follow the latest record yet.
+pub(super) const RESEND_MS: u64 = 50;
 
 /// A request to the storage worker or to the peer. It waits for its answer, or for its turn to be sent. The default is
 /// no request.
 #[derive(Default)]
 pub(super) struct PendingRequest {
+    /// The number that the answer will have.
+    number: Option<u64>,
     /// The exchange or the transfer fails if there is no answer by then.
     deadline: Option<Instant>,
     /// A message that is not sent yet, and when it may be sent.
@@ -22,9 +32,8 @@ pub(super) struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Whether the request has had no answer by its deadline.
-    pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.deadline.is_some_and(|deadline| deadline <= now)
+    pub(super) fn awaits(&self, number: u64) -> bool {
+        self.number == Some(number)
     }
 
     pub(super) fn was_refused(&self) -> bool {
@@ -37,19 +46,41 @@ impl PendingRequest {
         self.deadline.into_iter().chain(ready).min()
     }
 
-    /// The storage worker was asked.
-    pub(super) fn on_storage_asked(&mut self, now: Instant) {
+    pub(super) fn ask_storage(
+        &mut self,
+        tag: fn(u64) -> Tag,
+        number: u64,
+        request: StorageRequest,
+        turn: &mut Turn<'_>,
+    ) {
+        let now = turn.instant();
+        turn.outbox.ask_storage(tag(number), request, now.plus_ms(STEP_MS));
         // The storage worker drops requests that it has not begun after STEP_MS. Those that it has begun may take as
         // long again.
-        *self = Self { deadline: Some(now.plus_ms(2 * STEP_MS)), ..Self::default() };
+        *self = Self {
+            number: Some(number),
+            deadline: Some(now.plus_ms(2 * STEP_MS)),
+            ..Self::default()
+        };
     }
 
-    /// This message was sent to the peer. There is time for an answer with rows of `answer_bytes`.
-    pub(super) fn on_sent(&mut self, message: PeerMessage, answer_bytes: usize, now: Instant) {
-        let bytes = bytes_of_rows(&message).max(answer_bytes);
-        let deadline = Some(now.plus_ms(STEP_MS + large_row_ms(bytes)));
-        let sent = Some(message);
-        *self = Self { deadline, held: None, sent, sent_at: now, ..*self };
+    /// Sends a message to the peer. There is time for an answer with rows of `answer_bytes`.
+    pub(super) fn send(
+        &mut self,
+        (to, request): (NodeId, u64),
+        mut message: PeerMessage,
+        answer_bytes: usize,
+        turn: &mut Turn<'_>,
+    ) {
+        // The message may have been held while the record changed.
+        if let Some(it) = head_of(&mut message) {
+            *it = head(it.placement, it.configuration, turn);
+        }
+        let (now, bytes) = (turn.instant(), bytes_of_rows(&message).max(answer_bytes));
+        let (deadline, sent) =
+            (Some(now.plus_ms(STEP_MS + large_row_ms(bytes))), Some(message.clone()));
+        *self = Self { number: Some(request), deadline, held: None, sent, sent_at: now, ..*self };
+        turn.outbox.push(Effect::ToPeer { to, request, message });
     }
 
     /// The peer has answered another request. On a slow link, the answer to this one may have waited behind that.
@@ -59,24 +90,49 @@ impl PendingRequest {
 
     /// Holds a message for the peer until it may be sent.
     pub(super) fn hold(&mut self, message: PeerMessage, until: Instant) {
-        *self = Self { deadline: None, held: Some((message, until)), sent: None, ..*self };
+        *self = Self {
+            number: None,
+            deadline: None,
+            held: Some((message, until)),
+            sent: None,
+            ..*self
+        };
     }
 
-    /// Takes the held message, with the time until which it was to be held.
-    pub(super) fn take_held(&mut self) -> Option<(PeerMessage, Instant)> {
-        self.held.take()
-    }
-
-    /// The peer has refused the message for the moment: it is held for `pause_ms`, and then sent again. Returns `false`
-    /// and changes nothing if the peer has refused it for longer than [`STEP_MS`]. Its disk may hang, and others wait for the place.
-    pub(super) fn on_temporary_refusal(&mut self, pause_ms: u64, now: Instant) -> bool {
-        let since = self.refused_since.unwrap_or(now);
-        if now.ms_since(since) > STEP_MS {
-            return false;
+    /// Takes the held message, with the time until which it was to be held. Fails if a request has had no answer by its deadline.
+    pub(super) fn take_held(
+        &mut self,
+        now: Instant,
+    ) -> Result<Option<(PeerMessage, Instant)>, Failure> {
+        if self.deadline.is_some_and(|deadline| deadline <= now) {
+            return Err(Failure::Refused("it did not answer in time".to_owned()));
         }
-        let held = self.sent.take().map(|message| (message, now.plus_ms(pause_ms)));
+        Ok(self.held.take())
+    }
+
+    /// The peer has refused the message. If that is temporary, it is held for [`RESEND_MS`]. Fails if the peer has refused it for longer
+    /// than [`STEP_MS`]: its disk may hang, and others wait for the place.
+    pub(super) fn on_refused(&mut self, refusal: Refusal, now: Instant) -> Result<(), Failure> {
+        let since = self.refused_since.unwrap_or(now);
+        if !matches!(refusal, Refusal::WrongConfiguration | Refusal::Overloaded)
+            || now.ms_since(since) > STEP_MS
+        {
+            return Err(refusal.into());
+        }
+        let held = self.sent.take().map(|message| (message, now.plus_ms(RESEND_MS)));
         *self = Self { held, refused_since: Some(since), ..Self::default() };
-        true
+        Ok(())
+    }
+}
+
+fn head_of(message: &mut PeerMessage) -> Option<&mut RepairHead> {
+    match message {
+        PeerMessage::CompareRoots(message) => Some(&mut message.head),
+        PeerMessage::CompareNodes(message) => Some(&mut message.head),
+        PeerMessage::ListChanges(message) => Some(&mut message.head),
+        PeerMessage::Reconcile(message) => Some(&mut message.head),
+        PeerMessage::Push(message) => Some(&mut message.head),
+        _ => None,
     }
 }
 

@@ -113,7 +113,7 @@ impl AntiEntropy {
         });
         // No event tells this module that a peer has become reachable or that there are new members: look regularly.
         let look = turn.instant().plus_ms(FIRST_MS);
-        self.wake = wakes.chain([look]).min();
+        self.wake = wakes.chain(self.transfers.next_deadline()).chain([look]).min();
         let is_wanted = |peer: &Peer| peer.wanted.is_some() || peer.exchange.is_some();
         if is_off && !self.peers.is_empty() && !self.peers.values().any(is_wanted) {
             self.wake = None;

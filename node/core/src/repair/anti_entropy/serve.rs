@@ -13,8 +13,8 @@ use quoit_storage::codec;
 use quoit_storage::digest::leaves_of;
 use quoit_storage::layout::{StoredKey, vnode_range};
 use quoit_storage::store::{
-    self, Change, ChangeSearch, Distrust, Mutation, MutationOutcome, Range, Reconciliation, Row,
-    Saving,
+    self, Change, ChangeSearch, Mutation, MutationOutcome, Range, Reconciliation, Row, Saving,
+    Scope,
 };
 use quoit_storage::version::SiblingSet;
 
@@ -132,7 +132,7 @@ impl ExchangeRequest {
         record: &ClusterRecord,
         own: NodeId,
         from: NodeId,
-        distrust: impl Fn(VnodeIndex) -> Option<Distrust>,
+        distrust: impl Fn(VnodeIndex) -> Option<Scope>,
     ) -> Result<StorageRequest, NotServed> {
         let head = *self.head();
         let check_vnode = |vnode| fence::check_vnode(record, own, &head, vnode);

@@ -1,15 +1,14 @@
-//! Transfers copy one virtual node between this node and an owner, while this node is no owner itself: not yet, or no
-//! longer (see [`crate::membership`]). They also compare two owners in a joint configuration that removes a datacenter.
+//! The one driver of [`Job`]s. A **transfer** compares one virtual node with one peer, for the tables of one placement.
 //!
-//! A transfer takes the same steps as an exchange for one virtual node and one placement: it compares the
-//! roots, and runs a [`Job`] if they differ. The peer answers as in an exchange. There are four differences:
-//! - **A transfer is bound to one configuration number.** Both replicas must have this number for every step, so no
-//!   data from before a joint configuration can complete it. If the number changes, the transfer fails.
-//! - **A copy is bound to its move.** If the move is cancelled, the transfer fails. The scrub deletes only once what
-//!   was copied for a cancelled move, so keys that arrive later would stay.
-//! - **Data goes in one direction**, unless both are owners. A new owner either takes or gives, and a former one only gives.
-//! - **The rate limit is another one**, and the last part of a move has none. Otherwise a busy cluster would never
-//!   finish a move.
+//! Its [`Purpose`] sets the direction and the priority:
+//! - **Data goes in both directions between owners.** A new owner either takes or gives, and a former one only gives.
+//! - **A transfer for which a joint configuration waits has no rate limit.** Otherwise a busy cluster would never finish a move.
+//!
+//! A transfer compares the two roots first, unless an exchange has done that for many at once. It is **bound to one configuration
+//! number**. Both replicas must have this number for every step, so no data from before a joint configuration can complete it. A copy is
+//! also **bound to its move**: the scrub deletes only once what was copied for a cancelled move, so keys that arrive later would stay.
+//!
+//! Exchanges and moves each have their own [`Transfers`], with its own rate limit.
 
 mod copied;
 mod large_sets;
@@ -26,20 +25,21 @@ use quoit_storage::store::Root;
 
 use self::copied::Copied;
 use self::large_sets::{LARGE_SETS_MAX, LargeSets};
-pub(crate) use super::job::JobResult;
-use super::job::{Failure, Job, JobContext, Role, Step, bytes_of_changes, bytes_of_row};
+use super::job::{Failure, Job, JobContext, Pulled, Role, Step, bytes_of_changes, bytes_of_row};
+pub(crate) use super::job::{JobResult, Transferred};
 use super::pending_request::PendingRequest;
 use super::serve::has_later_table;
-use super::{Merged, PEER_BUSY_MS, STEP_MS, TokenBucket, is_from_busy_peer, request_rebuild};
+use super::{Merged, PEER_BUSY_MS, TokenBucket, head, request_rebuild};
 use crate::config::CoreConfig;
 use crate::event::{StorageAnswer, StorageRequest};
 use crate::messages::peer::{
     ChangesListed, CompareRoots, DifferingRoots, NodesCompared, PeerMessage, Pushed, Reconciled,
-    Refusal, RepairHead, RootsCompared,
+    Refusal, RootsCompared,
 };
 use crate::random::Random;
 use crate::repair::window::RoundTrip;
 use crate::shard::pacing::Pacing;
+use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -68,12 +68,22 @@ pub(crate) enum Purpose {
     GiveUp,
     /// Compares two owners in both directions, without a limit, while a datacenter is being removed.
     Close,
+    /// Compares two owners in both directions, at a limited rate.
+    Exchange,
 }
 
 impl Purpose {
     /// Whether the transfer copies data to a new owner.
     fn is_copy(self) -> bool {
-        matches!(self, Self::Fill | Self::Complete)
+        self.role() == Role::Learner
+    }
+
+    fn role(self) -> Role {
+        match self {
+            Self::Fill | Self::Complete => Role::Learner,
+            Self::Share | Self::GiveUp => Role::FormerOwner,
+            Self::Close | Self::Exchange => Role::Owner,
+        }
     }
 
     /// Whether a joint configuration waits for the transfer, so that no rate limit applies.
@@ -90,13 +100,25 @@ pub(crate) struct Ended {
     /// The configuration number that both replicas had all the time.
     pub(crate) configuration: ConfigurationNumber,
     pub(crate) result: Result<JobResult, Failure>,
-    /// Number of bytes that were sent and received.
-    pub(crate) bytes: u64,
+    pub(crate) transferred: Transferred,
+    /// When the transfer began, in hybrid time and by this node's monotonic clock.
+    pub(crate) since: HybridTime,
+    pub(crate) began: Instant,
 }
 
-/// The transfers of this node.
+impl Ended {
+    /// The result, unless the transfer has failed.
+    pub(crate) fn merged(&self) -> Option<Merged> {
+        let result = *self.result.as_ref().ok()?;
+        Some(Merged::new(self.id, self.configuration, (self.since, self.began), result))
+    }
+}
+
+/// The transfers of this node's moves, which is the default, or those of its exchanges.
 #[derive(Default)]
 pub(crate) struct Transfers {
+    /// The share of the time to which the transfers of exchanges keep; `None` for those of moves.
+    pub(super) exchanges: Option<Work>,
     running: BTreeMap<TransferId, Transfer>,
     /// Number of the last request; `None` before the first one.
     last_request: Option<u64>,
@@ -106,7 +128,7 @@ pub(crate) struct Transfers {
     busy_until: BTreeMap<NodeId, Instant>,
     round_trips: BTreeMap<NodeId, RoundTrip>,
     /// Reports that [`Transfers::take_merged`] has not returned yet.
-    merged: Vec<Merged>,
+    pub(super) merged: Vec<Merged>,
     /// Reports that [`Transfers::take_ended`] has not returned yet.
     ended: Vec<Ended>,
     copied: Copied,
@@ -127,12 +149,19 @@ struct Transfer {
     large_keys: VecDeque<StoredKey>,
     /// `None` until the job has ended.
     large_sets: Option<LargeSets>,
-    /// Number of the request whose answer the transfer waits for.
-    request: Option<u64>,
     pending: PendingRequest,
 }
 
 impl Transfers {
+    /// The transfers of exchanges. `last_request` is random, because a peer may still answer what this node asked before a restart.
+    pub(super) fn of_exchanges(last_request: u64) -> Self {
+        Self {
+            exchanges: Some(Work::AntiEntropy),
+            last_request: Some(last_request),
+            ..Self::default()
+        }
+    }
+
     /// Begins a transfer under the present configuration number of the virtual node.
     pub(crate) fn begin(
         &mut self,
@@ -141,24 +170,27 @@ impl Transfers {
         configuration: ConfigurationNumber,
         turn: &mut Turn<'_>,
     ) {
-        let transfer = Transfer {
-            purpose,
-            configuration,
-            since: turn.time(),
-            began: turn.instant(),
-            own_floor: HybridTime::ZERO,
-            job: None,
-            large_keys: VecDeque::new(),
-            large_sets: None,
-            request: None,
-            pending: PendingRequest::default(),
-        };
-        self.running.insert(id, transfer);
+        self.running
+            .insert(id, Transfer::new(purpose, configuration, (turn.time(), turn.instant())));
         let request = StorageRequest::Roots { placement: id.placement, vnodes: vec![id.vnode] };
         self.ask_storage(id, request, turn);
     }
 
-    /// A number for a request to the storage worker, with `Tag::Transfer`, or to a peer.
+    /// Begins the transfer of an exchange, which has compared the roots since `began`. `first` is the first step of `job`.
+    pub(super) fn begin_job(
+        &mut self,
+        (id, configuration): (TransferId, ConfigurationNumber),
+        began: (HybridTime, Instant),
+        (job, first): (Job, Step),
+        turn: &mut Turn<'_>,
+        pacing: &mut Pacing,
+    ) {
+        let transfer = Transfer::new(Purpose::Exchange, configuration, began);
+        self.running.insert(id, Transfer { job: Some(job), ..transfer });
+        self.execute(id, first, turn, pacing);
+    }
+
+    /// A number for a request to the storage worker or to a peer.
     pub(crate) fn number(&mut self, turn: &Turn<'_>) -> u64 {
         // Random, because a peer may still answer requests that this node sent before it restarted.
         let first = || Random::new(turn.cluster.config.seed ^ TRANSFER_SEED).draw();
@@ -182,6 +214,13 @@ impl Transfers {
         self.running.keys().filter(|id| id.peer == peer).count()
     }
 
+    /// The jobs that are under way, each with whether the peer has refused its present request.
+    pub(super) fn jobs(&self) -> impl Iterator<Item = (TransferId, &Job, bool)> {
+        self.running
+            .iter()
+            .filter_map(|(id, it)| Some((*id, it.job.as_ref()?, it.pending.was_refused())))
+    }
+
     /// Number of transfers with this purpose.
     pub(crate) fn count_for(&self, purpose: Purpose) -> usize {
         self.running.values().filter(|transfer| transfer.purpose == purpose).count()
@@ -195,6 +234,11 @@ impl Transfers {
     /// Returns the transfers that have ended since the last call.
     pub(crate) fn take_ended(&mut self) -> Vec<Ended> {
         std::mem::take(&mut self.ended)
+    }
+
+    /// The same for those with one peer.
+    pub(super) fn take_ended_with(&mut self, peer: NodeId) -> Vec<Ended> {
+        self.ended.extract_if(.., |it| it.id.peer == peer).collect()
     }
 
     /// Returns what was merged since the last call.
@@ -274,7 +318,9 @@ impl Transfers {
         pacing: &mut Pacing,
     ) {
         let Some(id) = self.asked(number).filter(|id| id.peer == from) else { return };
-        if is_from_busy_peer(&message) {
+        if let PeerMessage::Reconciled(Reconciled { is_busy: true, .. })
+        | PeerMessage::Pushed(Pushed { is_busy: true, .. }) = message
+        {
             self.busy_until.insert(from, turn.instant().plus_ms(PEER_BUSY_MS));
         }
         let result = match self.is_copying_large_sets(id) {
@@ -288,18 +334,17 @@ impl Transfers {
     pub(crate) fn on_peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         self.busy_until.remove(&node);
         self.round_trips.remove(&node);
-        let lost = self.running.keys().copied().filter(|id| id.peer == node);
-        for id in lost.collect::<Vec<_>>() {
-            let failure = Failure::Refused("the connection was lost".to_owned());
-            self.end(id, Err(failure), turn);
-        }
+        self.end_all_with(node, &Failure::Refused("the connection was lost".to_owned()), turn);
+    }
+
+    pub(super) fn end_all_with(&mut self, peer: NodeId, failure: &Failure, turn: &mut Turn<'_>) {
+        let ids = Vec::from_iter(self.running.keys().copied().filter(|id| id.peer == peer));
+        ids.into_iter().for_each(|id| self.end(id, Err(failure.clone()), turn));
     }
 
     /// The transfer that waits for the answer to this request.
-    fn asked(&self, number: u64) -> Option<TransferId> {
-        let mut running = self.running.iter();
-        let found = running.find(|(_, transfer)| transfer.request == Some(number));
-        found.map(|(id, _)| *id)
+    pub(super) fn asked(&self, number: u64) -> Option<TransferId> {
+        self.running.iter().find(|(_, it)| it.pending.awaits(number)).map(|(id, _)| *id)
     }
 
     fn is_copying_large_sets(&self, id: TransferId) -> bool {
@@ -314,6 +359,12 @@ impl Transfers {
         pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         match message {
+            // A peer whose disk is full or has failed can still send what it holds.
+            PeerMessage::Pushed(Pushed { result: Err(Refusal::Storage(_)), .. })
+                if self.exchanges.is_some() =>
+            {
+                self.continue_job(id, turn, pacing, |job, context| job.on_pushed(&[false], context))
+            }
             PeerMessage::RootsCompared(RootsCompared { result: Ok(compared), .. }) => {
                 self.on_roots_compared(id, &compared, turn, pacing)
             }
@@ -322,6 +373,7 @@ impl Transfers {
                     job.on_nodes_compared(differ, context)
                 }),
             PeerMessage::ChangesListed(ChangesListed { result: Ok(listed), .. }) => {
+                self.charge(bytes_of_changes(&listed.0));
                 pacing.charge_distance(id.peer, bytes_of_changes(&listed.0), turn);
                 self.continue_job(id, turn, pacing, |job, context| {
                     job.on_changes_listed(listed, context)
@@ -368,7 +420,7 @@ impl Transfers {
         let Some(transfer) = self.running.get_mut(&id) else { return };
         transfer.own_floor = roots.iter().map(|root| root.floor).max().unwrap_or_default();
         let message = CompareRoots {
-            head: RepairHead { configuration: None, ..transfer.head(id, turn) },
+            head: head(id.placement, None, turn),
             first: 0,
             roots: roots.iter().map(|root| (root.floor, root.hash)).collect(),
             vnodes: vec![(id.vnode, transfer.configuration)],
@@ -395,17 +447,11 @@ impl Transfers {
             .or_default()
             .note(turn.instant().ms_since(transfer.pending.sent_at));
         let floor = compared.differ.first().map(|(_, floor)| *floor);
-        let role = match transfer.purpose {
-            Purpose::Fill | Purpose::Complete => Role::Learner,
-            Purpose::Share | Purpose::GiveUp => Role::FormerOwner,
-            Purpose::Close => Role::Owner,
-        };
+        let role = transfer.purpose.role();
         let is_former = role == Role::FormerOwner;
         // The result if the roots are equal. Otherwise the job begins with it, and takes back what it cannot achieve.
         let result = JobResult {
-            is_gathered: true,
-            lacks_only_damaged: false,
-            ignores_damage: false,
+            pulled: if is_former { Pulled::Unasked } else { Pulled::All },
             is_trusted: compared.distrusted.is_empty(),
             is_scattered: role != Role::Learner,
             // The peer answers with the higher of the two floors. If that is not this node's, it is the peer's.
@@ -417,12 +463,11 @@ impl Transfers {
         };
         if !result.is_trusted && !is_former {
             // A replica that is being refilled may hold what was deleted long ago, so nothing is copied from it.
-            self.end(id, Ok(JobResult { is_gathered: false, ..result }), turn);
+            self.end(id, Ok(JobResult { pulled: Pulled::Part, ..result }), turn);
             return Ok(());
         }
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-        let mut job = Job::new(id.vnode, id.placement, floor, result).with_role(role);
-        job.is_damage_accepted = transfer.is_damage_accepted(id, turn);
+        let job = Job::new(id.vnode, id.placement, floor, result).with_role(role);
         let step = transfer.job.insert(job).begin(record);
         self.execute(id, step, turn, pacing);
         Ok(())
@@ -436,23 +481,23 @@ impl Transfers {
         pacing: &mut Pacing,
         on_answer: impl FnOnce(&mut Job, &JobContext<'_>) -> Result<Step, Failure>,
     ) -> Result<(), Failure> {
-        let bytes_max = self.window(id.peer, turn).message_bytes(self.count_with(id.peer));
+        let bytes_max = self.message_bytes(id, turn, pacing);
+        for (_, other) in self.running.iter_mut().filter(|(other, _)| other.peer == id.peer) {
+            other.pending.on_progress(turn.instant());
+        }
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
         // Checked before the job sees the answer, so that an outdated transfer stores no more rows.
         if !transfer.is_current(id, turn) {
             return Err(Failure::OtherRecord);
         }
-        let head = transfer.head(id, turn);
+        let head = head(id.placement, Some(transfer.configuration), turn);
         let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
         let Some(job) = &mut transfer.job else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
         let step = on_answer(job, &JobContext { record, head, bytes_max })?;
-        if job.is_damage_accepted && job.has_seen_damage {
-            turn.outbox.give_up(id.placement);
-        }
         let unknown = std::mem::take(&mut job.unknown);
-        if transfer.purpose == Purpose::Close {
+        if transfer.purpose.role() == Role::Owner {
             // Both are replicas, so a read with a rebuild repairs the key. The next comparison finds it equal.
             for (is_peers, key) in unknown {
                 request_rebuild(key, if is_peers { id.peer } else { turn.own() }, turn);
@@ -500,26 +545,12 @@ impl Transfers {
             turn.refuse_malformed(id.peer, what);
         }
         let Transfer { purpose, configuration, since, began, job, .. } = transfer;
-        if let Ok(JobResult { is_gathered: true, is_trusted, is_scattered, catches_up_to, .. }) =
-            result
-            && purpose.is_copy()
-        {
-            let TransferId { vnode, placement, peer } = id;
-            self.merged.push(Merged {
-                vnode,
-                placement,
-                peer,
-                is_trusted,
-                since,
-                began,
-                is_scattered,
-                catches_up_to,
-                lacks_damaged: false,
-            });
-        }
         let transferred = job.map(|job| job.transferred).unwrap_or_default();
-        let bytes = transferred.bytes_in + transferred.bytes_out;
-        self.ended.push(Ended { id, purpose, configuration, result, bytes });
+        let ended = Ended { id, purpose, configuration, result, transferred, since, began };
+        // This node's floor rises to that of the peer.
+        self.merged
+            .extend(ended.merged().filter(|_| purpose.is_copy() || purpose == Purpose::Exchange));
+        self.ended.push(ended);
     }
 
     /// Counts the rows of an answer.
@@ -541,6 +572,24 @@ impl Transfers {
 }
 
 impl Transfer {
+    fn new(
+        purpose: Purpose,
+        configuration: ConfigurationNumber,
+        (since, began): (HybridTime, Instant),
+    ) -> Self {
+        Self {
+            purpose,
+            configuration,
+            since,
+            began,
+            own_floor: HybridTime::ZERO,
+            job: None,
+            large_keys: VecDeque::new(),
+            large_sets: None,
+            pending: PendingRequest::default(),
+        }
+    }
+
     /// Whether the virtual node still has the configuration number of the transfer. If the transfer copies data to
     /// this node, the virtual node must also still move to this node.
     fn is_current(&self, id: TransferId, turn: &Turn<'_>) -> bool {
@@ -550,41 +599,11 @@ impl Transfer {
                 record.is_moving_to(turn.own(), id.vnode)
             }
             Purpose::GiveUp => true,
+            Purpose::Exchange => !turn.cluster.is_relabelling,
             Purpose::Close => {
                 record.joint_closing(id.vnode).is_some_and(|it| it.driver == turn.own())
             }
         };
         is_wanted && record.configuration(id.vnode) == self.configuration
-    }
-
-    /// Whether the transfer counts although keys are damaged at an owner. A rebuild needs all other owners, so it is
-    /// impossible if there are none or one is dead, and the plan would never end. An operator must have accepted the loss,
-    /// and the data of all living owners must be merged: that holds if the peer is the only one, for removals of
-    /// datacenters, and for moves without a living source.
-    fn is_damage_accepted(&self, id: TransferId, turn: &Turn<'_>) -> bool {
-        let Some(record) = turn.cluster.consensus.current() else { return false };
-        let is_single = record.replica_count(id.vnode, id.placement) == 1;
-        let merges_all = || match self.purpose {
-            Purpose::Close => true,
-            Purpose::Share | Purpose::GiveUp => false,
-            Purpose::Fill | Purpose::Complete if is_single => true,
-            Purpose::Fill | Purpose::Complete => record.moves_to(turn.own()).any(|it| {
-                it.vnode == id.vnode && it.source.is_none_or(|source| record.is_dead(source))
-            }),
-        };
-        let is_final = is_single
-            || record.primaries(id.vnode, id.placement).any(|owner| record.is_dead(owner));
-        turn.cluster.continuity.accepted_losses().has(record, id.vnode) && is_final && merges_all()
-    }
-
-    /// The common fields of a request to the peer.
-    fn head(&self, id: TransferId, turn: &Turn<'_>) -> RepairHead {
-        RepairHead {
-            epoch: turn.cluster.consensus.epoch(),
-            placement: id.placement,
-            time: turn.time(),
-            deadline_ms: u32::try_from(STEP_MS).unwrap_or(u32::MAX),
-            configuration: Some(self.configuration),
-        }
     }
 }

@@ -1,15 +1,22 @@
-//! The damaged keys of this replica. Each is read again and rebuilt until it is whole. A key without another replica stays until a
-//! client replaces it, or an operator accepts its loss.
+//! The damaged keys of this replica. Each is read again and rebuilt until it is whole. A key of which too few intact copies are left
+//! stays until a client replaces it, or an operator accepts its loss.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use quoit_ring::{Placement, Table, VnodeIndex};
+use bytes::Bytes;
+use quoit_ring::layout::{Loss, Lost};
+use quoit_ring::{NodeId, Placement, Table, TableId, Token, VnodeIndex};
+use quoit_storage::digest::first_token;
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Change, Found, Mutation, Portion, Saving, ScrubStep, Unwanted};
+use quoit_storage::store::{
+    Change, Found, Mutation, Portion, Saving, ScrubStep, Scrubbed, Unwanted,
+};
 
 use crate::cluster::Cluster;
 use crate::event::{CoreTask, StorageRequest};
 use crate::repair::anti_entropy::request_rebuild;
+use crate::repair::refill::Refill;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -20,12 +27,21 @@ const DAMAGED_MAX: usize = 4_096;
 const OF_TABLE_MIN: usize = 64;
 /// How often a damaged key is checked, in milliseconds.
 const CHECK_MS: u64 = 1_000;
+/// Number of rebuilds in vain after which a key counts as lost, if all its living replicas are up.
+const REBUILDS_IN_VAIN: u8 = 5;
+/// Number of entries that one step reads of a partition whose loss is accepted.
+const VERIFIED_MAX: usize = 256;
 
 /// The keys that wait for their rebuild.
 #[derive(Default)]
 pub(crate) struct DamagedKeys {
-    /// When each key is checked again.
-    pub(super) keys: BTreeMap<StoredKey, Instant>,
+    /// When each key is checked again, and how often its rebuild was requested.
+    pub(super) keys: BTreeMap<StoredKey, (Instant, u8)>,
+    /// The partitions whose loss is accepted, each with the key from which on it is still to be verified. So an accepted loss ends only
+    /// when its keys are whole, also after a restart has emptied the list.
+    accepted: BTreeMap<(Token, TableId), Option<Bytes>>,
+    /// The partition that is being verified.
+    verifying: Option<(Token, TableId)>,
     pub(super) check_at: Option<Instant>,
     /// The key that is being checked.
     checking: Option<StoredKey>,
@@ -46,7 +62,7 @@ impl DamagedKeys {
             if has_room && !self.keys.contains_key(&key) {
                 *count += 1;
                 self.found += 1;
-                self.keys.insert(key, now);
+                self.keys.insert(key, (now, 0));
                 // The answer to a check names no key, so only one check may run.
                 self.check_at = self.checking.is_none().then_some(now);
             }
@@ -58,21 +74,68 @@ impl DamagedKeys {
         if self.keys.contains_key(key) {
             return;
         }
-        let step = ScrubStep {
-            from: key.bytes().clone(),
-            entries_max: 1,
-            bytes_max: usize::MAX,
-            unwanted: Unwanted::NOTHING,
-            listed: BTreeSet::new(),
-        };
-        turn.outbox.ask_storage_for_core(CoreTask::ScrubKey, StorageRequest::Scrub(Box::new(step)));
+        scrub_from(key.bytes().clone(), 1, CoreTask::ScrubKey, turn);
+    }
+
+    /// Follows the accepted losses in the record in force.
+    pub(crate) fn follow(&mut self, cluster: &Cluster, now: Instant) {
+        let Some(record) = cluster.consensus.current() else { return };
+        let mut before = std::mem::take(&mut self.accepted);
+        let known = BTreeSet::from_iter(self.keys.keys().map(|key| (key.token(), key.table())));
+        for loss in record.layout().losses.iter().filter(|it| it.node == cluster.own()) {
+            let Lost::Keys { table, tokens } = &loss.lost else { continue };
+            for token in tokens.iter().filter(|it| cluster.has(record.vnodes.vnode_of(**it))) {
+                // The process that has reported the keys knows them still.
+                let prefix = prefix_of(*token, *table);
+                let unknown = (!known.contains(&(*token, *table))).then_some(prefix);
+                let from = before.remove(&(*token, *table)).unwrap_or(unknown);
+                if self.accepted.entry((*token, *table)).or_insert(from).is_some() {
+                    self.check_at = self.checking.is_none().then_some(now);
+                }
+            }
+        }
+    }
+
+    /// Takes a step of the verification. Returns the leaves in which damage may hide keys of the partition. It stays unverified then.
+    pub(super) fn on_verified(
+        &mut self,
+        found: Option<Scrubbed>,
+        now: Instant,
+    ) -> Option<Range<usize>> {
+        let (token, table) = self.verifying.take()?;
+        self.check_at = self.checking.is_none().then_some(now.plus_ms(CHECK_MS));
+        let found = found.filter(|it| !it.is_disturbed)?;
+        self.add(found.damaged, now);
+        let hidden = found.hidden.filter(|leaves| first_token(leaves.start) <= token);
+        if hidden.is_none() {
+            let from = found.until.filter(|until| until.starts_with(&prefix_of(token, table)));
+            self.accepted.entry((token, table)).and_modify(|it| *it = from);
+            self.check_at = self.check_at.map(|_| now);
+        }
+        hidden
+    }
+
+    /// Whether these partitions of an accepted loss were verified, and have no damaged key left.
+    pub(crate) fn are_whole(&self, table: TableId, tokens: &[Token]) -> bool {
+        let is_among =
+            |key: &StoredKey| key.table() == table && tokens.binary_search(&key.token()).is_ok();
+        tokens.iter().all(|token| self.accepted.get(&(*token, table)).is_none_or(Option::is_none))
+            && !self.keys.keys().any(is_among)
     }
 
     /// Reads the next damaged key that is due, to see whether it was rebuilt.
     pub(super) fn check_next(&mut self, turn: &mut Turn<'_>) {
         let now = turn.instant();
         self.check_at = None;
-        let Some((key, at)) = self.keys.iter_mut().min_by_key(|(_, at)| **at) else { return };
+        let mut unverified =
+            self.accepted.iter().filter_map(|(of, from)| Some((*of, from.clone()?)));
+        if let Some((partition, from)) = unverified.next().filter(|_| self.verifying.is_none()) {
+            self.verifying = Some(partition);
+            scrub_from(from, VERIFIED_MAX, CoreTask::ScrubLoss, turn);
+        }
+        let Some((key, (at, _))) = self.keys.iter_mut().min_by_key(|(_, (at, _))| *at) else {
+            return;
+        };
         if *at > now {
             self.check_at = Some(*at);
             return;
@@ -95,63 +158,103 @@ impl DamagedKeys {
         if let Found::Set(_) = found {
             self.rebuilt += u64::from(self.keys.remove(&key).is_some());
         } else if is_replica_of(&key, turn.cluster) {
-            request_rebuild(key, turn.own(), turn);
+            if let Some((_, rebuilds)) = self.keys.get_mut(&key) {
+                *rebuilds = rebuilds.saturating_add(1);
+            }
+            rebuild_or_drop(key, turn);
         } else {
             // Nobody asks this node for the key.
             self.keys.remove(&key);
         }
     }
 
-    /// The keys that nobody can rebuild in one virtual node or in any, with their tables. Coders rebuild fragments.
-    pub(crate) fn lost<'a>(
+    /// Whether a key may still turn out to be lost.
+    pub(crate) fn is_trying(&self) -> bool {
+        self.keys.values().any(|(_, rebuilds)| *rebuilds < REBUILDS_IN_VAIN)
+    }
+
+    /// The keys that wait for an operator, with their tables. Coders rebuild fragments.
+    pub(super) fn lost<'a>(
         &self,
-        wanted: Option<VnodeIndex>,
+        refill: &Refill,
         cluster: &'a Cluster,
     ) -> Vec<(StoredKey, &'a Table)> {
-        let lost = |key: &StoredKey| {
-            let record = cluster.consensus.current()?;
+        let lost = |(key, (_, rebuilds)): (&StoredKey, &(Instant, u8))| {
+            let record = cluster.consensus.current().filter(|_| is_replica_of(key, cluster))?;
             let table = record.table_by_id(key.table()).filter(|it| it.kind().seat().is_none())?;
-            let vnode = record.vnodes.vnode_of(key.token());
-            let is_alone = record.primaries(vnode, table.placement()).eq([cluster.own()]);
-            (is_alone && wanted.is_none_or(|it| it == vnode)).then(|| (key.clone(), table))
+            let (vnode, others) =
+                (record.vnodes.vnode_of(key.token()), living_others(key, table, cluster));
+            // During a refill, a key may only be refused together with its virtual node.
+            let stays = *rebuilds >= REBUILDS_IN_VAIN
+                && others.iter().all(|it| cluster.liveness.is_up(*it))
+                && refill.list().era(vnode, table.placement()).is_none();
+            let is_lost = (others.is_empty() || stays) && !record.may_salvage(table, key.token());
+            is_lost.then(|| (key.clone(), table))
         };
-        self.keys.keys().filter_map(lost).collect()
+        self.keys.iter().filter_map(lost).collect()
     }
 
-    /// Where a key waits for the other replicas, and what to do if they have lost it too: the end of a text for `quoit status`.
-    pub(super) fn advice(&self, cluster: &Cluster) -> Option<String> {
-        let record = cluster.consensus.current()?;
-        self.keys.keys().find_map(|key| {
-            let table = record.table_by_id(key.table())?;
-            let vnode = record.vnodes.vnode_of(key.token());
-            (record.primaries(vnode, table.placement()).count() > 1).then(|| {
-                format!(
-                    "; one key is of table {} in vnode {}: if it stays while all replicas are up, too many of them have lost it, \
-                     and backups may be incomplete until it is written again or deleted",
-                    table.name, vnode.0
-                )
-            })
-        })
+    /// The [lost](Self::lost) keys of some virtual nodes, as one loss for each table.
+    pub(crate) fn losses(
+        &self,
+        refill: &Refill,
+        cluster: &Cluster,
+        is_wanted: impl Fn(VnodeIndex) -> bool,
+    ) -> Vec<Loss> {
+        let Some(record) = cluster.consensus.current() else { return Vec::new() };
+        let mut by_table = BTreeMap::<(TableId, Placement), BTreeSet<Token>>::new();
+        for (key, table) in self.lost(refill, cluster) {
+            if is_wanted(record.vnodes.vnode_of(key.token())) {
+                by_table.entry((table.id, table.placement())).or_default().insert(key.token());
+            }
+        }
+        let loss = |((table, placement), tokens): ((TableId, Placement), BTreeSet<Token>)| {
+            let vnodes = BTreeSet::from_iter(tokens.iter().map(|it| record.vnodes.vnode_of(*it)));
+            let replicas = vnodes.iter().flat_map(|vnode| record.primaries(*vnode, placement));
+            let dead = BTreeSet::from_iter(replicas.filter(|it| record.is_dead(*it)));
+            Loss {
+                node: cluster.own(),
+                lost: Lost::Keys { table, tokens: tokens.into_iter().collect() },
+                placement,
+                without: dead.into_iter().collect(),
+                vnodes: vnodes.into_iter().collect(),
+            }
+        };
+        by_table.into_iter().map(loss).collect()
     }
+}
 
-    /// Deletes the lost keys of a virtual node, or of all. The store keeps a key that is intact again.
-    pub(crate) fn give_up(&mut self, vnode: Option<VnodeIndex>, turn: &mut Turn<'_>) {
-        let mut mutations = Vec::new();
-        for (key, table) in self.lost(vnode, turn.cluster) {
-            self.keys.remove(&key);
-            mutations.push(Mutation {
-                key,
-                placement: table.placement(),
-                policy: table.options.policy,
-                change: Change::DropDamaged,
-                values: Vec::new(),
-            });
-        }
-        if !mutations.is_empty() {
-            let request = StorageRequest::ApplyMany { mutations, saving: Saving::Synced };
-            turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
-        }
-    }
+/// Has a damaged key rebuilt. If no other replica lives and its loss is accepted, deletes it. The store keeps a key that is intact again.
+fn rebuild_or_drop(key: StoredKey, turn: &mut Turn<'_>) {
+    let cluster = turn.cluster;
+    let is_last = |table: &&Table| {
+        cluster.consensus.current().is_some_and(|it| it.may_salvage(table, key.token()))
+            && living_others(&key, table, cluster).is_empty()
+    };
+    let Some(table) = cluster.table(key.table()).filter(is_last) else {
+        return request_rebuild(key, turn.own(), turn);
+    };
+    let (placement, policy) = (table.placement(), table.options.policy);
+    let drop = Mutation { key, placement, policy, change: Change::DropDamaged, values: Vec::new() };
+    let request = StorageRequest::ApplyMany { mutations: vec![drop], saving: Saving::Synced };
+    turn.outbox.ask_storage_for_core(CoreTask::FireAndForget, request);
+}
+
+fn living_others(key: &StoredKey, table: &Table, cluster: &Cluster) -> Vec<NodeId> {
+    let Some(record) = cluster.consensus.current() else { return Vec::new() };
+    let replicas = record.primaries(record.vnodes.vnode_of(key.token()), table.placement());
+    replicas.filter(|it| *it != cluster.own() && !record.is_dead(*it)).collect()
+}
+
+/// The bytes with which the stored keys of a table begin that have this token.
+fn prefix_of(token: Token, table: TableId) -> Bytes {
+    [&token.0.to_be_bytes()[..], &table.0.to_be_bytes()].concat().into()
+}
+
+fn scrub_from(from: Bytes, entries_max: usize, task: CoreTask, turn: &mut Turn<'_>) {
+    let (unwanted, listed) = (Unwanted::NOTHING, BTreeSet::new());
+    let step = ScrubStep { from, entries_max, bytes_max: usize::MAX, unwanted, listed };
+    turn.outbox.ask_storage_for_core(task, StorageRequest::Scrub(Box::new(step)));
 }
 
 /// Whether this shard is a primary of a key.

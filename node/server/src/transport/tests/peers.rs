@@ -48,7 +48,7 @@ fn merge(set: Bytes) -> PeerMessage {
 }
 
 fn merged() -> PeerMessage {
-    MergeAnswer { time: HybridTime::default(), merged: Ok(()) }.into()
+    MergeAnswer { time: HybridTime::default(), merged: Ok(()), life: None }.into()
 }
 
 fn from(node: &Node, request: u64, message: PeerMessage) -> Inbound {

@@ -8,7 +8,7 @@ use quoit_ring::{HybridTime, NodeId, Placement, Table, TableId, VnodeIndex};
 use quoit_simulated_cluster::Worker;
 use quoit_storage::codec;
 use quoit_storage::layout::{StoredKey, vnode_range};
-use quoit_storage::store::{Distrust, Found, PageRange};
+use quoit_storage::store::{Found, PageRange, Scope};
 use quoit_storage::version::SiblingSet;
 
 use super::World;
@@ -127,7 +127,7 @@ impl World {
     /// Makes a node's store distrust all its data, as after a loss of unknown extent.
     pub fn distrust(&mut self, id: NodeId) {
         let writer = &mut self.worker(id).writer;
-        writer.begin_era();
+        writer.lose_all();
         writer.commit().expect("the disk is well");
     }
 
@@ -144,7 +144,7 @@ impl World {
     /// Number of virtual nodes that a node's store distrusts for all tables.
     pub fn distrusted(&mut self, id: NodeId) -> usize {
         let distrusted = self.worker(id).reader.distrusted().into_iter();
-        distrusted.filter(|(_, distrust)| *distrust == Distrust::All).count()
+        distrusted.filter(|(_, distrust)| *distrust == Scope::All).count()
     }
 
     /// The floor of a virtual node in a node's store.

@@ -47,7 +47,11 @@ fn create(snapshots: &Snapshots, shards: &mut [Node]) -> Snapshot {
 fn each_key_and_the_trust_in_it_come_from_its_own_shard() {
     let directory = tempfile::tempdir().unwrap();
     let mut shards = split(directory.path());
-    shards[2].opened.writer.distrust(&[VnodeIndex(2)]);
+    shards[2].opened.writer.distrust(
+        &[VnodeIndex(2)],
+        quoit_storage::store::Cause::HandedOver,
+        quoit_storage::store::Scope::All,
+    );
     shards[2].opened.writer.commit().unwrap();
     let snapshot = create(&Snapshots::new(&directory.path().join("snapshots")), &mut shards);
     assert_eq!(read(&snapshot.folder), expected(2));

@@ -74,7 +74,7 @@ fn keys_to_collect_are_found_in_steps_that_skip_all_other_leaves() {
     rig.writer.mark_incomplete(expected[18].clone(), Placement::new(3)).unwrap();
     rig.writer.commit().unwrap();
     assert_eq!(list(&rig, vnode, 100).0, expected[19..]);
-    rig.writer.begin_era();
+    rig.writer.lose_all();
     rig.writer.commit().unwrap();
     assert_eq!(list(&rig, vnode, 100), (Vec::new(), 1));
 }

@@ -28,7 +28,7 @@ pub(super) static STORIES: [Story; 11] = [
         name: "a refill ends",
         before: |rig| {
             put(rig, 0, 1);
-            rig.writer.begin_era();
+            rig.writer.lose_all();
             rig.writer.commit().unwrap();
         },
         steps: &[|rig| fill(rig, 2), |rig| rig.writer.trust(VNODE)],
@@ -37,7 +37,7 @@ pub(super) static STORIES: [Story; 11] = [
         name: "a virtual node is handed over, deleted and copied again",
         before: |rig| fill(rig, 1),
         steps: &[
-            |rig| rig.writer.distrust(&[VNODE]),
+            |rig| _ = rig.writer.distrust(&[VNODE], Cause::Learning, Scope::All),
             forget,
             |rig| fill(rig, 2),
             |rig| rig.writer.trust(VNODE),
@@ -47,7 +47,7 @@ pub(super) static STORIES: [Story; 11] = [
         name: "one batch distrusts and deletes",
         before: |rig| fill(rig, 1),
         steps: &[|rig| {
-            rig.writer.distrust(&[VNODE]);
+            rig.writer.distrust(&[VNODE], Cause::Learning, Scope::All);
             forget(rig);
         }],
     },
@@ -55,7 +55,7 @@ pub(super) static STORIES: [Story; 11] = [
         name: "another virtual node moves",
         before: |rig| fill(rig, 1),
         steps: &[
-            |rig| rig.writer.distrust(&[VnodeIndex(5)]),
+            |rig| _ = rig.writer.distrust(&[VnodeIndex(5)], Cause::Learning, Scope::All),
             |rig| rig.writer.trust(VnodeIndex(5)),
         ],
     },

@@ -55,7 +55,7 @@ fn a_refilled_replica_has_no_receipts_and_is_new_until_they_would_have_expired()
     let mut rig = Rig::new(1);
     run_until(&mut rig, 0);
     accept(&mut rig, with_call(5));
-    rig.writer.distrust(&[vnode()]);
+    rig.writer.distrust(&[vnode()], Cause::Learning, Scope::All);
     rig.apply(merge_state(with_call(6)));
     assert_eq!(receipts(&rig), (0, false));
     rig.writer.trust(vnode());

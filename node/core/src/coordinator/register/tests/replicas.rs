@@ -211,7 +211,8 @@ impl Coordinator {
             }
         }
         // Each round hedges at once, so that a test can choose which replicas answer.
-        if let Some(hedge_at) = self.operation.as_mut().and_then(|it| it.hedge_at.as_mut()) {
+        if let Some(hedge_at) = self.operation.as_mut().and_then(|it| it.present.hedge_at.as_mut())
+        {
             *hedge_at = self.bench.now();
             self.step(RegisterOperation::on_deadline);
         }

@@ -85,10 +85,9 @@ impl Progress {
         transfers: &Transfers,
         turn: &Turn<'_>,
     ) -> Option<TransferId> {
-        let kinds = self.copied_kinds(record);
         let left = match &self.pass {
             Some(pass) => pass.next(record, self.running.vnode),
-            None => kinds.first().copied(),
+            None => self.copied_placements(record).first().copied(),
         };
         let Some(placement) = left else {
             // No table uses the seat any more, so there is nothing to copy.
@@ -111,7 +110,7 @@ impl Progress {
             pass.peer = Some(peer);
             return;
         }
-        let (left, peer) = (self.copied_kinds(record).into_iter().collect(), Some(peer));
+        let (left, peer) = (self.copied_placements(record), Some(peer));
         self.pass = Some(Pass { left, peer, bytes: 0, is_complete: true, floor: None });
     }
 
@@ -153,7 +152,7 @@ impl Progress {
         let TransferId { placement, peer, .. } = ended.id;
         let Some(pass) = &mut self.pass else { return };
         pass.left.retain(|left| *left != placement);
-        pass.bytes += ended.bytes;
+        pass.bytes += ended.transferred.bytes();
         pass.is_complete &= is_complete;
         pass.floor = pass.floor.max(result.catches_up_to);
         if !result.is_trusted {
@@ -169,7 +168,7 @@ impl Progress {
         let Some(Pass { peer, bytes, is_complete, floor, .. }) = self.pass.take() else { return };
         let bytes_before = self.last.map(|last| last.bytes);
         self.last = Some(LastPass { peer, bytes, bytes_before, is_complete, ended: now });
-        self.passes += 1;
+        (self.passes, self.joint.bytes) = (self.passes + 1, bytes);
         if !is_complete {
             self.wait(floor, FILL_AGAIN_MS, now);
         }
@@ -189,10 +188,5 @@ impl Progress {
 
     pub(super) fn is_outdated(&self, now: Instant) -> bool {
         self.last.is_none_or(|last| now.ms_since(last.ended) >= READY_MS)
-    }
-
-    /// Bytes of the last pass, about as many as the joint configuration will copy.
-    pub(in super::super) fn bytes(&self) -> u64 {
-        self.last.map_or(0, |last| last.bytes)
     }
 }

@@ -91,9 +91,7 @@ fn a_pass_copies_all_that_one_owner_holds_before_it_turns_to_another() {
         node.bench.cluster.liveness.on_connected(NodeId(1), PEER_VERSION);
         let id = TransferId { vnode: VNODE, placement: placement.into(), peer: NodeId(peer) };
         assert!(node.bench.state.transfers.has(id), "{id:?}");
-        node.bench.state.transfers.on_loss();
-        let (purpose, configuration) = (Purpose::Fill, BEFORE);
-        let ended = Ended { id, purpose, configuration, result: Ok(WHOLE), bytes: 5 };
+        let ended = node.bench.end(id, Purpose::Fill, WHOLE, 5);
         node.learner.on_ended(&ended, node.bench.now());
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quoit_ring::{ClusterRecord, HybridTime, NodeId, Placement, ShardId, VnodeIndex};
-use quoit_storage::store::Root;
 
-use super::{Exchange, Requester};
-use crate::event::StorageRequest;
-use crate::messages::peer::{CompareRoots, DifferingRoots};
-use crate::repair::anti_entropy::job::{Failure, JobResult};
-use crate::repair::anti_entropy::{ExchangeContext, ROOTS_MAX, Wanted, shared_vnodes};
+use super::Exchange;
+use crate::event::{StorageAnswer, StorageRequest, Tag};
+use crate::messages::peer::{CompareRoots, DifferingRoots, PeerMessage, RootsCompared};
+use crate::repair::anti_entropy::job::{Failure, JobResult, Pulled};
+use crate::repair::anti_entropy::pending_request::PendingRequest;
+use crate::repair::anti_entropy::transfer::Transfers;
+use crate::repair::anti_entropy::{Merged, ROOTS_MAX, Removal, Wanted, head, shared_vnodes};
 use crate::turn::Turn;
 
 /// The virtual nodes that two replicas share for one placement, as far as the exchange is to compare them.
@@ -55,55 +56,88 @@ impl Exchange {
     pub(super) fn read_roots(
         &mut self,
         (first, count): (usize, usize),
-        context: &mut ExchangeContext<'_>,
+        transfers: &mut Transfers,
         turn: &mut Turn<'_>,
     ) {
         self.comparing = Some((first, count));
         let vnodes = self.shared[first..first + count].to_vec();
-        let placement = self.placements.front().copied().unwrap_or(Placement::NONE);
-        let request = StorageRequest::Roots { placement, vnodes };
-        self.ask_storage(Requester::Roots, request, context, turn);
+        let request = StorageRequest::Roots { placement: self.placement(), vnodes };
+        self.roots.ask_storage(Tag::Exchange, transfers.number(turn), request, turn);
     }
 
     /// Sends this node's roots of a chunk to the peer, which compares them with its own.
-    pub(super) fn on_own_roots(
+    pub(in super::super) fn on_own_roots(
         &mut self,
-        roots: Vec<Root>,
-        context: &mut ExchangeContext<'_>,
+        answer: StorageAnswer,
+        removal: Option<&Removal>,
         turn: &mut Turn<'_>,
-    ) {
-        let Some((first, count)) = self.comparing else {
-            unreachable!("roots are being compared");
+    ) -> Result<(), Failure> {
+        let (StorageAnswer::Roots(roots), Some((first, count))) = (answer, self.comparing) else {
+            return Err(Failure::Refused("the storage worker is overloaded".to_owned()));
         };
-        let vnodes = self.shared[first..first + count].iter().zip(&roots);
-        self.floors = vnodes.clone().map(|(vnode, root)| (*vnode, root.floor)).collect();
-        let distrusted = vnodes.filter(|(_, root)| !root.is_trusted);
-        self.distrusted = distrusted.map(|(vnode, _)| *vnode).collect();
-        let root = |root: Root| (root.floor, root.hash);
-        let numbers = self.configurations.iter().skip(first).copied();
-        let numbered = self.shared[first..first + count].iter().copied().zip(numbers);
-        let giving_up =
-            context.removal.map(|it| it.announced(&self.shared[first..first + count], self.since));
+        let (vnodes, numbers) = (&self.shared[first..first + count], &self.configurations[first..]);
         let message = CompareRoots {
-            head: self.head(Requester::Roots, turn),
+            head: head(self.placement(), None, turn),
             first: u32::try_from(first).unwrap_or(u32::MAX),
-            roots: roots.into_iter().map(root).collect(),
-            vnodes: numbered.collect(),
-            giving_up: giving_up.unwrap_or_default(),
+            roots: roots.iter().map(|root| (root.floor, root.hash)).collect(),
+            vnodes: vnodes.iter().copied().zip(numbers.iter().copied()).collect(),
+            giving_up: removal.map(|it| it.announced(vnodes, self.since)).unwrap_or_default(),
         };
-        self.ask_peer(Requester::Roots, message.into(), context, turn);
+        self.own_roots = roots;
+        self.roots.hold(message.into(), turn.instant());
+        Ok(())
     }
 
-    /// The peer has compared the roots of a chunk. Virtual nodes with different roots wait for a job; the others are
-    /// equal, and reported as merged. Those with a new configuration number are left to the next exchange.
-    pub(super) fn on_roots_compared(
+    /// Sends the roots if they wait for that.
+    pub(super) fn resume_roots(
         &mut self,
-        compared: DifferingRoots,
-        context: &mut ExchangeContext<'_>,
+        transfers: &mut Transfers,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), Failure> {
+        match self.roots.take_held(turn.instant())? {
+            Some((message, until)) if until > turn.instant() => self.roots.hold(message, until),
+            Some((message, _)) => {
+                self.roots.send((self.peer, transfers.number(turn)), message, 0, turn)
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Handles the peer's answer to the roots.
+    pub(in super::super) fn on_answer(
+        &mut self,
+        message: PeerMessage,
+        transfers: &mut Transfers,
         turn: &Turn<'_>,
     ) -> Result<(), Failure> {
-        let record = turn.cluster.consensus.current().ok_or(Failure::OtherRecord)?;
-        let Some((first, count)) = self.comparing.take() else {
+        match message {
+            PeerMessage::RootsCompared(RootsCompared { result: Ok(compared), .. }) => {
+                transfers.note_round_trip(self.peer, turn.instant().ms_since(self.roots.sent_at));
+                self.roots = PendingRequest::default();
+                self.on_roots_compared(compared, &mut transfers.merged, turn)
+            }
+            PeerMessage::RootsCompared(RootsCompared { result: Err(refusal), .. }) => {
+                self.roots.on_refused(refusal, turn.instant())
+            }
+            _ => Err(Failure::Malformed("an answer that was not asked for")),
+        }
+    }
+
+    /// Virtual nodes with different roots wait for a transfer; the others are equal, and reported as merged. Those with a new
+    /// configuration number are left to the next exchange.
+    fn on_roots_compared(
+        &mut self,
+        compared: DifferingRoots,
+        merged: &mut Vec<Merged>,
+        turn: &Turn<'_>,
+    ) -> Result<(), Failure> {
+        let record = turn.cluster.consensus.current().filter(|_| !turn.cluster.is_relabelling);
+        let (record, own_roots) =
+            (record.ok_or(Failure::OtherRecord)?, std::mem::take(&mut self.own_roots));
+        let Some((first, count)) =
+            self.comparing.take().filter(|(_, count)| *count == own_roots.len())
+        else {
             return Err(Failure::Malformed("an answer that was not asked for"));
         };
         let differ: BTreeMap<u32, HybridTime> = compared.differ.into_iter().collect();
@@ -112,35 +146,34 @@ impl Exchange {
         if !differ.keys().chain(&distrusted).all(is_there) {
             return Err(Failure::Malformed("roots that it was not asked for"));
         }
-        for (position, vnode) in (0..).zip(&self.shared[first..first + count]) {
-            if !self.is_current(*vnode, record) {
-                self.done += 1;
-                continue;
-            }
+        for ((position, at), own) in (0..).zip(first..).zip(own_roots) {
+            let (vnode, configuration) = (self.shared[at], self.configurations[at]);
+            let floor = differ.get(&position).copied();
             let result = JobResult {
-                is_gathered: true,
-                lacks_only_damaged: false,
-                ignores_damage: false,
+                pulled: Pulled::All,
                 is_trusted: !distrusted.contains(&position),
-                is_scattered: !self.distrusted.contains(vnode),
+                is_scattered: own.is_trusted,
                 // The peer answers with the higher of the two floors. If that is not this node's, it is the peer's.
-                catches_up_to: differ
-                    .get(&position)
-                    .filter(|floor| self.floors.get(vnode).is_some_and(|own| own < *floor))
-                    .copied(),
+                catches_up_to: floor.filter(|floor| own.floor < *floor),
             };
-            match differ.get(&position) {
+            match floor {
+                _ if configuration != record.configuration(vnode) => {}
                 // The peer's refill fetches this, and brings what only the peer has.
                 Some(_) if self.may_skip && result.is_scattered && !result.is_trusted => {
-                    self.done += 1;
-                    self.has_skipped = true;
+                    self.has_skipped = true
                 }
-                Some(floor) => self.waiting.push_back((*vnode, *floor, result)),
-                None => {
-                    self.done += 1;
-                    self.report_merged(*vnode, result, context);
+                Some(floor) => {
+                    self.waiting.push_back((vnode, floor, result));
+                    continue;
                 }
+                None => merged.push(Merged::new(
+                    self.id(vnode),
+                    configuration,
+                    (self.since, self.began),
+                    result,
+                )),
             }
+            self.done += 1;
         }
         Ok(())
     }

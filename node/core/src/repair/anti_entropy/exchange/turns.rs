@@ -8,14 +8,16 @@
 //!   comparison of what it is fetching. The sender's exchange then pauses ("stands back"), and asks before each further job.
 //!   During the pause the sender refuses nothing itself, so two replicas that both lack much do not wait for each other.
 
-use quoit_ring::{NodeId, Placement, VnodeIndex};
+use std::collections::BTreeSet;
 
-use super::super::pending_request::PendingRequest;
+use quoit_ring::{HybridTime, NodeId, Placement, VnodeIndex};
+
 use super::Exchange;
 use crate::messages::peer::{PeerMessage, Push, Reconcile};
-use crate::repair::anti_entropy::job::{FIRST_ITEMS, bytes_of_row};
+use crate::repair::anti_entropy::AntiEntropy;
+use crate::repair::anti_entropy::job::{FIRST_ITEMS, JobResult, bytes_of_row};
 use crate::repair::anti_entropy::serve::ExchangeRequest;
-use crate::repair::anti_entropy::{AntiEntropy, ExchangeContext};
+use crate::repair::anti_entropy::transfer::Transfers;
 use crate::time::Instant;
 use crate::turn::Turn;
 
@@ -36,7 +38,7 @@ fn is_long(comparison: &Reconcile) -> bool {
 }
 
 /// Whether a refusal of this message may mean that the peer fetches the differences itself.
-pub(super) fn may_be_declined(message: &PeerMessage) -> bool {
+pub(in super::super) fn may_be_declined(message: &PeerMessage) -> bool {
     matches!(message, PeerMessage::Push(push) if is_bulk(push))
         || matches!(message, PeerMessage::Reconcile(it) if is_long(it))
 }
@@ -56,8 +58,8 @@ impl AntiEntropy {
         };
         let placement = request.head().placement;
         let fetches = |exchange: &Exchange| {
-            exchange.will_fetch(vnode, placement, turn.instant())
-                && exchange.jobs.get(&vnode).map_or(0, |(job, _)| job.gained) >= gained_min
+            exchange.will_fetch((vnode, placement), &self.transfers, turn.instant())
+                >= Some(gained_min)
         };
         self.peers.values().flat_map(|peer| &peer.exchange).any(fetches)
             && turn
@@ -68,30 +70,33 @@ impl AntiEntropy {
 }
 
 impl Exchange {
-    /// The virtual nodes of the running jobs; other exchanges wait for them. Jobs whose request was refused are left out, because a peer
-    /// whose disk hangs refuses everything.
-    pub(in super::super) fn claims(&self) -> impl Iterator<Item = VnodeIndex> {
-        self.jobs.iter().filter(|(_, (_, pending))| !pending.was_refused()).map(|(vnode, _)| *vnode)
-    }
-
-    /// Whether the exchange has not finished a virtual node yet, and is neither paused nor refused by its peer.
-    fn will_fetch(&self, vnode: VnodeIndex, placement: Placement, now: Instant) -> bool {
+    /// In how many keys of a virtual node the peer was ahead so far. `None` if the exchange has finished it, is paused, or is refused.
+    fn will_fetch(
+        &self,
+        (vnode, placement): (VnodeIndex, Placement),
+        transfers: &Transfers,
+        now: Instant,
+    ) -> Option<usize> {
+        let jobs = || transfers.jobs().filter(|(id, ..)| id.peer == self.peer);
+        let is_refused = self.roots.was_refused() || jobs().any(|(.., was_refused)| was_refused);
+        if self.stands_back_until > now || is_refused || self.placement() != placement {
+            return None;
+        }
         let mut chunks = self.chunks.iter().chain(&self.comparing);
-        self.stands_back_until <= now
-            && !self.pending().any(PendingRequest::was_refused)
-            && self.placements.front() == Some(&placement)
-            && (self.jobs.contains_key(&vnode)
-                || self.waiting.iter().any(|(waiting, ..)| *waiting == vnode)
-                || chunks.any(|(first, count)| self.shared[*first..][..*count].contains(&vnode)))
+        let is_left = self.waiting.iter().any(|(waiting, ..)| *waiting == vnode)
+            || chunks.any(|(first, count)| self.shared[*first..][..*count].contains(&vnode));
+        jobs()
+            .find(|(id, ..)| id.vnode == vnode)
+            .map(|(_, job, _)| job.gained)
+            .or(is_left.then_some(0))
     }
 
     /// The position of the first waiting virtual node whose job may begin. If all must wait, plans the next look.
-    pub(super) fn next_waiting(
-        &mut self,
-        context: &ExchangeContext<'_>,
-        now: Instant,
-    ) -> Option<usize> {
-        let free = self.waiting.iter().position(|(vnode, ..)| !context.claimed.contains(vnode));
+    pub(super) fn next_waiting(&mut self, transfers: &Transfers, now: Instant) -> Option<usize> {
+        // Nobody waits for a job whose request was refused, because a peer whose disk hangs refuses everything.
+        let running = transfers.jobs().filter(|(.., was_refused)| !was_refused);
+        let claimed = BTreeSet::from_iter(running.map(|(id, ..)| id.vnode));
+        let free = self.waiting.iter().position(|(vnode, ..)| !claimed.contains(vnode));
         let next = free.filter(|_| self.stands_back_until <= now);
         self.look_at = (next.is_none() && !self.waiting.is_empty())
             .then(|| self.stands_back_until.max(now.plus_ms(LOOK_MS)));
@@ -99,10 +104,12 @@ impl Exchange {
     }
 
     /// The peer has refused a large request. The job begins anew after a pause.
-    pub(super) fn stand_back(&mut self, vnode: VnodeIndex, turn: &Turn<'_>) {
-        let Some((job, _)) = self.jobs.remove(&vnode) else { return };
-        self.transferred = self.transferred.plus(job.transferred);
-        self.waiting.push_back((vnode, job.floor, job.result));
+    pub(super) fn stand_back(
+        &mut self,
+        declined: (VnodeIndex, HybridTime, JobResult),
+        turn: &Turn<'_>,
+    ) {
+        self.waiting.push_back(declined);
         if self.stands_back_until <= turn.instant() {
             self.stand_back_ms = (2 * self.stand_back_ms).clamp(STAND_BACK_MS.0, STAND_BACK_MS.1);
             // If both have refused, one of them must come back first.

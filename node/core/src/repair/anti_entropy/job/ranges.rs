@@ -16,7 +16,7 @@ use quoit_storage::codec;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::store::{KeySpan, MutationOutcome, Range, Row, Saving, Survey};
 
-use super::{Failure, Job, JobContext, JobResult, Role, State, Step, bytes_of_row};
+use super::{Failure, Job, JobContext, Pulled, Role, State, Step, bytes_of_row};
 use crate::event::StorageRequest;
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{Push, RangeDifferences, Reconcile};
@@ -54,12 +54,7 @@ impl Job {
             if !self.leaves.is_empty() {
                 return self.continue_search(context);
             }
-            let is_gathered = self.result.is_gathered && !self.has_met_damage;
-            let lacks_only_damaged = self.result.is_gathered && self.has_met_damage;
-            let ignores_damage = self.is_damage_accepted && self.has_seen_damage;
-            let result =
-                JobResult { is_gathered, lacks_only_damaged, ignores_damage, ..self.result };
-            return Step::Done(result);
+            return Step::Done(self.result);
         };
         self.state = State::Surveying;
         let (vnode, placement, floor) = (self.vnode, self.placement, self.floor);
@@ -115,8 +110,7 @@ impl Job {
             let unknown = survey.unknown.keys.iter().map(StoredKey::bytes);
             let is_whole =
                 !self.compares_any(unknown, context.record) && !survey.unknown.hides_keys;
-            self.result.is_scattered &= survey.is_trusted && (is_whole || self.is_damage_accepted);
-            self.has_seen_damage |= survey.is_trusted && !is_whole;
+            self.result.is_scattered &= survey.is_trusted && is_whole;
         }
         self.authority = (survey.is_trusted && self.role == Role::Owner).then_some(survey.floor);
         self.has_incomplete = !survey.unknown.keys.is_empty();
@@ -181,8 +175,7 @@ impl Job {
         let has_unknown = self.compares_any(differences.unknown.iter(), record);
         // A learner copies such keys after the job, because rebuilds do not reach it.
         let is_whole = (!has_unknown || self.role == Role::Learner) && !differences.hides_keys;
-        self.has_met_damage |= !is_whole && !self.is_damage_accepted;
-        self.has_seen_damage |= differences.is_trusted && (differences.hides_keys || has_unknown);
+        self.result.pulled.unless(is_whole, Pulled::Undamaged);
         let unknown: BTreeSet<Bytes> = differences.unknown.into_iter().collect();
         let unknown_keys = unknown.iter().filter_map(|key| StoredKey::from_bytes(key.clone()).ok());
         self.unknown.extend(unknown_keys.map(|key| (true, key)));
@@ -253,10 +246,6 @@ impl Job {
                     mutations.push(mutation);
                 }
                 Some(_) if !differences.hides_keys => to_push.push_back(key),
-                // The damage may hide this key, and a removal does not wait for the scrub to find out.
-                Some(_) if self.role == Role::Owner && self.is_damage_accepted => {
-                    self.unknown.push((true, key));
-                }
                 Some(_) | None => {}
             }
         }
@@ -287,7 +276,7 @@ impl Job {
                 MutationOutcome::Older(_) => to_push.push_back(key),
                 // This replica may have lost writes of the key. What is left of it can still be news to the peer.
                 MutationOutcome::Incomplete => {
-                    self.result.is_scattered &= self.is_damage_accepted;
+                    self.result.is_scattered = false;
                     self.has_incomplete = true;
                     if was_here {
                         to_push.push_back(key);
@@ -298,14 +287,14 @@ impl Job {
                 // peer.
                 MutationOutcome::Blocked(_) => {
                     let is_learner = self.role == Role::Learner;
-                    self.is_blocked = true;
-                    self.result.is_gathered &= is_learner;
+                    self.transferred.keys_blocked += 1;
+                    self.result.pulled.unless(is_learner, Pulled::Part);
                     self.unknown.push((is_learner, key));
                 }
                 MutationOutcome::Refused(reason) => {
                     return Err(Failure::Refused((*reason).to_owned()));
                 }
-                other => self.result.is_gathered &= is_merged(other),
+                other => self.result.pulled.unless(is_merged(other), Pulled::Part),
             }
         }
         self.gained += differing - to_push.len();

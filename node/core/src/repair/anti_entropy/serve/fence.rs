@@ -16,7 +16,7 @@
 
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 use quoit_storage::layout::StoredKey;
-use quoit_storage::store::{Distrust, Root};
+use quoit_storage::store::{Root, Scope};
 
 use super::{NotServed, has_later_table};
 use crate::event::StorageRequest;
@@ -87,7 +87,7 @@ pub(super) fn check_push(
     record: &ClusterRecord,
     from: NodeId,
     push: &Push,
-    distrust: Option<Distrust>,
+    distrust: Option<Scope>,
 ) -> Result<(), NotServed> {
     let placement = push.head.placement;
     if has_later_table(record, &push.rows) {
@@ -256,17 +256,17 @@ mod tests {
     #[test]
     fn a_replica_that_is_refilled_takes_nothing_from_members_without_the_seat() {
         let record = record(true);
-        let push = |from, authority, distrust: Option<Distrust>| {
+        let push = |from, authority, distrust: Option<Scope>| {
             let rows = vec![row(&record, 2)];
             let message = Push { head: head(5), vnode: VNODE, authority, rows };
             ExchangeRequest::Push(message).admit(&record, OWN, from, |_| distrust)
         };
-        let of_others = Distrust::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
+        let of_others = Scope::Of(PlacementSet::of([1].map(Placement::new)).expect("few"));
         assert!(push(LEARNER, None, None).is_ok());
         assert!(push(LEARNER, None, Some(of_others)).is_ok());
-        let refused = push(LEARNER, None, Some(Distrust::All));
+        let refused = push(LEARNER, None, Some(Scope::All));
         assert!(matches!(refused, Err(NotServed::Recovering)));
-        assert!(push(NodeId(2), None, Some(Distrust::All)).is_ok());
+        assert!(push(NodeId(2), None, Some(Scope::All)).is_ok());
         assert!(push(NodeId(2), Some(HybridTime(9)), None).is_ok());
         let refused = push(LEARNER, Some(HybridTime(9)), None);
         assert!(matches!(refused, Err(NotServed::OtherRecord)));

@@ -19,7 +19,7 @@ use crate::messages::peer::{
     Detail, MergeAnswer, PeerHead, PeerMerge, PeerMessage, PeerRead, ReadAnswer, Refusal,
     WireValue, wire_values,
 };
-use crate::repair::anti_entropy::job::{Failure, JobResult};
+use crate::repair::anti_entropy::job::{Failure, JobResult, Pulled};
 use crate::repair::anti_entropy::serve::{is_merged, mutation_of};
 use crate::repair::anti_entropy::{ROW_BYTES_MAX, STEP_MS};
 use crate::shard::pacing::Pacing;
@@ -57,7 +57,7 @@ impl Transfers {
         let mut left = std::mem::take(&mut transfer.large_keys);
         let has_all = left.len() <= LARGE_SETS_MAX;
         left.truncate(LARGE_SETS_MAX);
-        result.is_gathered &= has_all;
+        result.pulled.unless(has_all, Pulled::Part);
         result.is_scattered &= has_all;
         let (received, to_send) = (Vec::new(), VecDeque::new());
         transfer.large_sets = Some(LargeSets { result, left, received, to_send });
@@ -95,7 +95,7 @@ impl Transfers {
         let running = self.running.get_mut(&id);
         if let Some(sets) = running.and_then(|transfer| transfer.large_sets.as_mut()) {
             sets.left.pop_front();
-            sets.result.is_gathered &= is_copied;
+            sets.result.pulled.unless(is_copied, Pulled::Part);
             sets.result.is_scattered &= is_copied;
         }
         self.copy_next_set(id, turn, pacing);
@@ -183,12 +183,7 @@ impl Transfers {
                     self.on_refused(id, refusal, turn.instant())
                 }
                 _ => {
-                    let is_given_up = refusal == Refusal::Unreadable
-                        && self.running.get(&id).is_some_and(|it| it.is_damage_accepted(id, turn));
-                    if is_given_up {
-                        turn.outbox.give_up(id.placement);
-                    }
-                    self.end_set(id, is_given_up, turn, pacing);
+                    self.end_set(id, false, turn, pacing);
                     Ok(())
                 }
             },

@@ -4,20 +4,18 @@
 use quoit_ring::NodeId;
 
 use super::{Purpose, TransferId, Transfers};
-use crate::event::{Effect, StorageRequest, Tag};
+use crate::event::{StorageRequest, Tag};
 use crate::messages::parts::SET_BYTES_MAX;
 use crate::messages::peer::{PeerMessage, Refusal};
+use crate::repair::anti_entropy::TokenBucket;
+use crate::repair::anti_entropy::exchange::may_be_declined;
 use crate::repair::anti_entropy::job::Failure;
 use crate::repair::anti_entropy::pending_request::{PendingRequest, bytes_of_rows};
-use crate::repair::anti_entropy::{STEP_MS, TokenBucket};
-use crate::repair::window::Window;
+use crate::repair::window::{RoundTrip, Window};
 use crate::shard::pacing::Pacing;
 use crate::shard::share::Work;
 use crate::time::Instant;
 use crate::turn::Turn;
-
-/// How long after a temporary refusal a message is sent again, in milliseconds.
-pub(super) const RESEND_MS: u64 = 50;
 
 impl Transfers {
     /// When [`Transfers::on_deadline`] is to be called.
@@ -40,33 +38,30 @@ impl Transfers {
         pacing: &mut Pacing,
     ) -> Result<(), Failure> {
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
-        if transfer.pending.is_late(turn.instant()) {
-            return Err(Failure::Refused("it did not answer in time".to_owned()));
-        }
-        let Some((message, held_until)) = transfer.pending.take_held() else { return Ok(()) };
+        let Some((message, held_until)) = transfer.pending.take_held(turn.instant())? else {
+            return Ok(());
+        };
         // Other transfers share the token bucket, and may have emptied it since this message was held.
         let ready = self.ready_at(id, turn, pacing).max(held_until);
         self.send_or_hold(id, message, ready, turn, pacing);
         Ok(())
     }
 
-    /// The peer has refused a message. If that is temporary, the message is sent again after [`RESEND_MS`]. The transfer
-    /// fails if that goes on for longer than [`STEP_MS`].
+    /// The peer has refused a message.
     pub(super) fn on_refused(
         &mut self,
         id: TransferId,
         refusal: Refusal,
         now: Instant,
     ) -> Result<(), Failure> {
-        if !matches!(refusal, Refusal::WrongConfiguration | Refusal::Overloaded) {
-            return Err(refusal.into());
-        }
         let Some(transfer) = self.running.get_mut(&id) else { return Ok(()) };
-        transfer.request = None;
-        match transfer.pending.on_temporary_refusal(RESEND_MS, now) {
-            true => Ok(()),
-            false => Err(refusal.into()),
+        if let (Purpose::Exchange, Refusal::Overloaded, Some(job)) =
+            (transfer.purpose, &refusal, &transfer.job)
+            && transfer.pending.sent.as_ref().is_some_and(may_be_declined)
+        {
+            return Err(Failure::Declined(job.floor, job.result));
         }
+        transfer.pending.on_refused(refusal, now)
     }
 
     pub(super) fn ask_storage(
@@ -75,11 +70,10 @@ impl Transfers {
         request: StorageRequest,
         turn: &mut Turn<'_>,
     ) {
-        let (number, now) = (self.number(turn), turn.instant());
-        turn.outbox.ask_storage(Tag::Transfer(number), request, now.plus_ms(STEP_MS));
+        let tag = if self.exchanges.is_some() { Tag::Exchange } else { Tag::Transfer };
+        let number = self.number(turn);
         if let Some(transfer) = self.running.get_mut(&id) {
-            transfer.request = Some(number);
-            transfer.pending.on_storage_asked(now);
+            transfer.pending.ask_storage(tag, number, request, turn);
         }
     }
 
@@ -110,9 +104,7 @@ impl Transfers {
         let (request, now) = (self.number(turn), turn.instant());
         let Some(transfer) = self.running.get_mut(&id) else { return };
         if ready > now {
-            transfer.request = None;
-            transfer.pending.hold(message, ready);
-            return;
+            return transfer.pending.hold(message, ready);
         }
         // The answer may be a single large row. A joint configuration is too short to wait for it, but needs only the
         // rows that have changed since the fill.
@@ -120,10 +112,8 @@ impl Transfers {
             (PeerMessage::Reconcile(_) | PeerMessage::Read(_), Purpose::Fill) => SET_BYTES_MAX,
             _ => 0,
         };
-        transfer.request = Some(request);
-        transfer.pending.on_sent(message.clone(), answer_bytes, now);
         pacing.charge_distance(id.peer, bytes_of_rows(&message), turn);
-        turn.outbox.push(Effect::ToPeer { to: id.peer, request, message });
+        transfer.pending.send((id.peer, request), message, answer_bytes, turn);
     }
 
     /// When the next part of a transfer may be sent or asked for.
@@ -134,15 +124,22 @@ impl Transfers {
         pacing: &mut Pacing,
     ) -> Instant {
         let now = turn.instant();
-        let purpose = self.running.get(&id).map(|transfer| transfer.purpose);
-        if purpose.is_some_and(Purpose::is_urgent) {
+        if self.is_urgent(id) {
             return now;
         }
-        let is_busy = self.is_busy(id.peer, turn, pacing);
-        let config = &turn.cluster.config;
-        let bucket = self.bucket.get_or_insert_with(|| TokenBucket::of_copies(config, now));
-        let ready = bucket.ready_at(is_busy, now).max(pacing.share.ready_at(Work::Moves, now));
+        let (is_busy, limit) = (self.is_busy(id.peer, turn, pacing), self.limit(turn));
+        let ready = self.bucket.insert(limit).ready_at(is_busy, now);
+        let ready = ready.max(pacing.share.ready_at(self.exchanges.unwrap_or(Work::Moves), now));
         ready.max(pacing.distance_ready_at(id.peer, turn))
+    }
+
+    fn is_urgent(&self, id: TransferId) -> bool {
+        self.running.get(&id).is_some_and(|it| it.purpose.is_urgent())
+    }
+
+    fn limit(&self, turn: &Turn<'_>) -> TokenBucket {
+        let new = if self.exchanges.is_some() { TokenBucket::new } else { TokenBucket::of_copies };
+        self.bucket.unwrap_or_else(|| new(&turn.cluster.config, turn.instant()))
     }
 
     pub(super) fn charge(&mut self, bytes: usize) {
@@ -152,20 +149,35 @@ impl Transfers {
     }
 
     /// Whether clients are active at this node or at the peer.
-    fn is_busy(&self, peer: NodeId, turn: &Turn<'_>, pacing: &Pacing) -> bool {
+    pub(in super::super) fn is_busy(&self, peer: NodeId, turn: &Turn<'_>, pacing: &Pacing) -> bool {
         let now = turn.instant();
         self.busy_until.get(&peer).is_some_and(|until| *until > now)
             || pacing.foreground.is_busy(now)
     }
 
+    /// A peer has answered a comparison of roots after this many milliseconds.
+    pub(in super::super) fn note_round_trip(&mut self, peer: NodeId, took_ms: u64) {
+        self.round_trips.entry(peer).or_default().note(took_ms);
+    }
+
+    fn round_trip(&self, peer: NodeId) -> RoundTrip {
+        self.round_trips.get(&peer).copied().unwrap_or_default()
+    }
+
     /// What may be under way to a peer.
-    pub(super) fn window(&self, peer: NodeId, turn: &Turn<'_>) -> Window {
-        let round_trip = self.round_trips.get(&peer).copied().unwrap_or_default();
-        round_trip.window(turn.cluster.config.copy_bytes_per_second, peer, turn.cluster)
+    pub(in super::super) fn window(&self, peer: NodeId, is_busy: bool, turn: &Turn<'_>) -> Window {
+        self.round_trip(peer).window(self.limit(turn).rate(is_busy), peer, turn.cluster)
+    }
+
+    /// About how many bytes of rows the next message of a transfer may have.
+    pub(super) fn message_bytes(&self, id: TransferId, turn: &Turn<'_>, pacing: &Pacing) -> usize {
+        let is_busy = !self.is_urgent(id) && self.is_busy(id.peer, turn, pacing);
+        let bytes = self.window(id.peer, is_busy, turn).message_bytes(self.count_with(id.peer));
+        bytes.min(self.round_trip(id.peer).message_bytes_max(is_busy))
     }
 
     /// The number of transfers with a peer that keeps the way to it busy.
     pub(crate) fn count_max(&self, peer: NodeId, turn: &Turn<'_>) -> usize {
-        self.window(peer, turn).jobs
+        self.window(peer, false, turn).jobs
     }
 }

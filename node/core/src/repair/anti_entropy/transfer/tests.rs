@@ -4,7 +4,8 @@ use quoit_ring::{ClusterRecord, TableId, Token};
 use quoit_storage::store::Row;
 use quoit_storage::version::{Actor, Dot, OutOfLineValue};
 
-use super::requests::RESEND_MS;
+use super::super::STEP_MS;
+use super::super::pending_request::RESEND_MS;
 use super::*;
 use crate::event::{Effect, Tag};
 use crate::messages::peer::MergeAnswer;
@@ -60,7 +61,7 @@ fn equal_roots_need_no_transfer_of_data() {
     let ended = bench.state.transfers.take_ended();
     assert_eq!((ended.len(), ended[0].id, ended[0].configuration), (1, ID, NUMBER));
     let result = ended[0].result.as_ref().expect("it has not failed");
-    assert!(result.is_gathered && result.is_trusted && result.catches_up_to.is_none());
+    assert!(result.pulled == Pulled::All && result.is_trusted && result.catches_up_to.is_none());
     assert_eq!(bench.state.transfers.take_merged().len(), 1);
 }
 
@@ -71,8 +72,7 @@ fn nothing_is_copied_from_an_owner_that_is_being_refilled() {
     assert_eq!(bench.asked(), []);
     let ended = bench.state.transfers.take_ended();
     let result = ended[0].result.as_ref().expect("it has not failed");
-    assert!(!result.is_gathered && !result.is_trusted);
-    assert!(bench.state.transfers.take_merged().is_empty());
+    assert!(result.pulled == Pulled::Part && !result.is_trusted);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn answer_part(bench: &mut Bench, merged: Result<(), Refusal>) {
     let sent = bench.sent();
     let [(OWNER, request, PeerMessage::Merge(_))] = &sent[..] else { panic!("{sent:?}") };
     let (request, time) = (*request, HybridTime::ZERO);
-    let message = MergeAnswer { time, merged }.into();
+    let message = MergeAnswer { time, merged, life: None }.into();
     bench.call(|state, turn| {
         state.transfers.on_peer(OWNER, request, message, turn, &mut state.pacing)
     });

@@ -56,7 +56,8 @@ fn exchange(round: &mut Round, record: &ClusterRecord, replication: u8, began: u
             began: Instant(began),
             is_scattered: true,
             catches_up_to: None,
-            lacks_damaged: false,
+            pulled: crate::repair::anti_entropy::Pulled::All,
+            configuration: Default::default(),
         };
         round.on_merged(&merged, Instant(began + 1));
     }

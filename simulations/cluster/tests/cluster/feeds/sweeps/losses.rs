@@ -23,14 +23,15 @@ fn track_documents(it: &mut Tracked) -> Tracking {
     it.tracking()
 }
 
-/// Checks that the feed has ended, and that the index was built anew.
+/// Checks that the feed has ended, and that a new one and the index have begun by themselves.
 fn check_interrupted(it: &mut Tracked, before: &Tracking) {
     let feeds = it.tracking().feeds;
     assert!(
-        matches!(&feeds[..], [feed] if feed.phase == Phase::Ended && feed.is_interrupted),
+        matches!(&feeds[..], [feed, _] if feed.phase == Phase::Ended && feed.is_interrupted),
         "{feeds:?}"
     );
     finish_sweeps(it);
+    assert_eq!(it.tracking().feed().map(|feed| feed.phase), Some(Phase::Active));
     assert_ne!(it.tracking().indexes[0].id, before.indexes[0].id);
     assert!(check_indexes(it) > 0);
 }
@@ -46,11 +47,9 @@ fn an_accepted_loss_ends_the_feed_before_its_lane_goes_on() {
     it.world.run_ms(5_000);
     accept_losses(&mut it.world, &[lost.0]);
     it.world.run_until("the replica counts", |world| world.core(lost).recovering().1 == 0);
-    assert_eq!(phases(&it, lost), [Phase::Preparing]);
+    assert_eq!(phases(&it, lost), [Phase::Preparing; 2]);
     it.world.run_ms(100);
     check_interrupted(&mut it, &before);
-    track(&mut it, lost, feed(1));
-    finish_sweeps(&mut it);
     it.world.put(lost, it.table, put("k", "v")).expect("all nodes run");
     it.world.run_ms(500);
     assert_eq!(it.shown_events(), ["put k:  -> v"]);
@@ -78,10 +77,12 @@ fn a_single_lost_key_of_a_table_or_of_its_log_is_given_up_only_after_the_end_of_
         others.iter().for_each(|id| it.world.crash(*id, false));
         accept_losses(&mut it.world, &[owner.0]);
         it.world.run_ms(2_000);
-        assert!(problems(&mut it).contains("no other replica has"));
+        assert!(problems(&mut it).contains("cannot rebuild"));
         others.iter().for_each(|id| it.world.start(*id));
-        it.world.run_ms(10_000);
-        assert!(!problems(&mut it).contains("no other replica has"));
+        it.world.run_ms(5_000);
+        accept_losses(&mut it.world, &[owner.0]);
+        it.world.run_ms(5_000);
+        assert!(!problems(&mut it).contains("cannot rebuild"));
         it.world.put(owner, it.table, put("k", "v")).expect("nothing is damaged any more");
         check_interrupted(&mut it, &before);
     }
@@ -138,7 +139,7 @@ fn a_move_that_gives_up_a_damaged_key_interrupts_its_table() {
     begin(&mut it.world, 1, vec![Staged::Leave(node(3))]);
     it.world.run_ms(5_000);
     assert_eq!(it.tracking(), before);
-    finish(&mut it.world, 1, |world| accept_losses(world, &[1, 2]));
+    finish(&mut it.world, 1, |world| accept_losses(world, &[3]));
     check_interrupted(&mut it, &before);
 }
 
@@ -174,7 +175,7 @@ fn a_rebuild_without_a_dead_datacenter_interrupts_its_table() {
         }
         let is_interrupted = |id: &NodeId| {
             let table = it.world.record(*id).table_by_id(it.table).expect("it exists");
-            table.feed().is_none()
+            table.tracking.as_ref().is_some_and(|it| it.feeds[0].is_interrupted)
         };
         assert!(living.iter().all(is_interrupted), "the key has gone back under a feed");
         finish(&mut it.world, 1, |_| {});
@@ -232,13 +233,13 @@ fn an_accepted_loss_interrupts_a_feed_that_was_turned_off() {
 }
 
 #[test]
-fn the_recovery_of_a_cluster_interrupts_its_tables() {
+fn a_recovery_interrupts_a_table_only_with_the_loss_of_its_replicas() {
     let wide = TableOptions { replication: 1, ..options(ConflictPolicy::Register) };
     let mut it = untracked(World::with(4, 3, often), wide);
     let before = track_documents(&mut it);
     [2, 3].into_iter().for_each(|id| it.world.crash(node(id), true));
     recover_without(&mut it.world, &[2, 3], &[1]);
-    assert_eq!(phases(&it, node(1)), [Phase::Preparing]);
+    assert_eq!(it.tracking(), before);
     begin(&mut it.world, 1, Vec::new());
     finish(&mut it.world, 1, |world| accept_losses(world, &[1]));
     check_interrupted(&mut it, &before);

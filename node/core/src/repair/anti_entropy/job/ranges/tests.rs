@@ -1,17 +1,12 @@
 use quoit_ring::{TableId, VnodeIndex};
 
+use super::super::JobResult;
 use super::*;
 use crate::messages::peer::RepairHead;
 use crate::repair::anti_entropy::serve::tests::record;
 
-const WHOLE: JobResult = JobResult {
-    is_gathered: true,
-    lacks_only_damaged: false,
-    ignores_damage: false,
-    is_trusted: true,
-    is_scattered: true,
-    catches_up_to: None,
-};
+const WHOLE: JobResult =
+    JobResult { pulled: Pulled::All, is_trusted: true, is_scattered: true, catches_up_to: None };
 
 const EQUAL: RangeDifferences = RangeDifferences {
     rows: Vec::new(),
@@ -128,14 +123,14 @@ fn a_row_proves_no_deletions_if_data_was_lost_after_the_survey() {
 fn a_key_that_a_promise_keeps_from_being_merged_is_rebuilt() {
     let record = record();
     let key = key(&record, 2);
-    for (role, is_gathered) in [(Role::Owner, false), (Role::Learner, true)] {
+    for (role, pulled) in [(Role::Owner, Pulled::Part), (Role::Learner, Pulled::All)] {
         let mut job = Job::new(VnodeIndex(0), 3.into(), HybridTime::ZERO, WHOLE).with_role(role);
         let merged = vec![(key.clone(), Bytes::new(), true)];
         let merging = Merging { merged, to_push: VecDeque::new() };
         let outcome = MutationOutcome::Blocked(key.clone());
         let step = job.on_merged(merging, &[outcome], &context(&record));
         let Ok(Step::Done(result)) = step else { panic!("nothing is left to compare") };
-        assert_eq!(result, JobResult { is_gathered, ..WHOLE });
+        assert_eq!(result, JobResult { pulled, ..WHOLE });
         assert_eq!(job.unknown, [(role == Role::Learner, key.clone())]);
     }
 }

@@ -1,11 +1,12 @@
-use quoit_ring::layout::{Layout, Move};
+use quoit_ring::layout::{Change, Layout, Loss, Lost, Move, apply};
 use quoit_ring::{
     ClusterId, ConflictPolicy, HybridTime, Level, Member, RingKey, Table, TableId, TableOptions,
     VnodeCount, assignment,
 };
 
 use super::*;
-use crate::turn::bench::member;
+use crate::repair::anti_entropy::Pulled;
+use crate::turn::bench::{cluster, member};
 
 const OWN: NodeId = NodeId(1);
 
@@ -22,20 +23,21 @@ fn record(members: u64, tables: &[(u8, Level)]) -> ClusterRecord {
             ..TableOptions::default()
         };
         record.tables.push(Table::new(TableId(id), format!("t{id}"), options));
+        record.table_id_next = TableId(id + 1);
     }
     record
 }
 
-fn recovery() -> Recovery {
-    let mut recovery = Recovery::default();
-    recovery.begin(all(8));
-    recovery.on_record(true, Instant(5));
-    recovery
+fn refill() -> Refill {
+    let mut refill = Refill::default();
+    refill.begin(all(8));
+    refill.ledger.set_named(true, Instant(5));
+    refill
 }
 
 /// Reports that everything that a peer held when the comparison began is durable here.
-fn merge(recovery: &mut Recovery, vnode: VnodeIndex, replication: u8, peer: u64, began: u64) {
-    recovery.on_merged(&merged(vnode, replication, peer, began));
+fn merge(refill: &mut Refill, vnode: VnodeIndex, replication: u8, peer: u64, began: u64) {
+    note(refill, &merged(vnode, replication, peer, began));
 }
 
 fn merged(vnode: VnodeIndex, replication: u8, peer: u64, began: u64) -> Merged {
@@ -48,17 +50,38 @@ fn merged(vnode: VnodeIndex, replication: u8, peer: u64, began: u64) -> Merged {
         began: Instant(began),
         is_scattered: false,
         catches_up_to: None,
-        lacks_damaged: false,
+        pulled: Pulled::All,
+        configuration: record(1, &[]).configuration(vnode),
     }
 }
 
-fn all(vnodes: u32) -> impl Iterator<Item = (VnodeIndex, Distrust)> {
-    (0..vnodes).map(|vnode| (VnodeIndex(vnode), Distrust::All))
+fn note(refill: &mut Refill, merged: &Merged) {
+    refill.on_merged(merged, &record(1, &[]), merged.began);
+}
+
+fn all(vnodes: u32) -> DistrustList {
+    let mut list = DistrustList::default();
+    list.add(&Vec::from_iter((0..vnodes).map(VnodeIndex)), Cause::Lost, Scope::All, Era(1));
+    list
+}
+
+fn lose_power(refill: &mut Refill) {
+    refill.list = DistrustList::default();
+    refill.add(&Vec::from_iter((0..8).map(VnodeIndex)), Cause::Unsynced, Scope::All, Era(1));
+}
+
+fn due_at(
+    refill: &mut Refill,
+    record: &ClusterRecord,
+    now: Instant,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Vec<(VnodeIndex, PlacementSet)> {
+    refill.due(&cluster(OWN, record.clone(), is_up), now)
 }
 
 /// The virtual nodes that become trusted for all of their tables.
-fn due(recovery: &mut Recovery, record: Option<&ClusterRecord>) -> Vec<VnodeIndex> {
-    let due = recovery.due(record, OWN, Instant(9), |_| true).into_iter();
+fn due(refill: &mut Refill, record: &ClusterRecord) -> Vec<VnodeIndex> {
+    let due = due_at(refill, record, Instant(9), |_| true).into_iter();
     due.filter(|(_, except)| except.is_empty()).map(|(vnode, _)| vnode).collect()
 }
 
@@ -66,14 +89,14 @@ fn due(recovery: &mut Recovery, record: Option<&ClusterRecord>) -> Vec<VnodeInde
 #[track_caller]
 fn check(record: &ClusterRecord, merged: &[(u8, u64)], due_after: Option<usize>) {
     let vnode = VnodeIndex(3);
-    let mut recovery = recovery();
+    let mut refill = refill();
     let mut due = None;
     for count in 0..=merged.len() {
         if let Some((replication, peer)) = count.checked_sub(1).map(|at| merged[at]) {
-            merge(&mut recovery, vnode, replication, peer, 6);
+            merge(&mut refill, vnode, replication, peer, 6);
         }
-        for (trusted, except) in recovery.due(Some(record), OWN, Instant(9), |_| true) {
-            recovery.on_trusted(trusted, true);
+        for (trusted, except) in due_at(&mut refill, record, Instant(9), |_| true) {
+            refill.on_trusted(trusted, true);
             if trusted == vnode && except.is_empty() {
                 due = Some(count);
             }
@@ -113,15 +136,9 @@ fn in_one_datacenter_the_required_merges_are_a_number() {
                 (Level::Exactly(read), Level::Exactly(write));
             let needed = (replication - read.min(write) + 1).max(replication.div_ceil(2));
             let needed = needed.min(replication - 1);
-            let required = RequiredMerges::of(&record);
-            for merged in 0..replication {
-                // Of the nodes 1 to N, node 1 is refilled.
-                let is_merged = |node: NodeId, _| (2..2 + u64::from(merged)).contains(&node.0);
-                let vnode = VnodeIndex(0);
-                let is_met =
-                    required.is_met(&record, vnode, replication.into(), OWN, Some(OWN), is_merged);
-                assert_eq!(is_met, merged >= needed, "N={replication} R={read} W={write}");
-            }
+            // Of the nodes 1 to N, node 1 is refilled.
+            let others = Vec::from_iter((2..=replication).map(|peer| (replication, peer.into())));
+            check(&record, &others, Some(needed.into()));
         }
     }
 }
@@ -172,99 +189,106 @@ fn a_table_without_other_replicas_does_not_delay_the_trust_in_other_tables() {
     };
     let is_first = |vnode: &VnodeIndex| record.is_primary(OWN, *vnode, 1);
     let vnode = record.vnodes.all().find(is_first).expect("it leads some");
-    let mut recovery = recovery();
-    merge(&mut recovery, vnode, 3, 2, 6);
-    assert_eq!(recovery.due(Some(&record), OWN, Instant(9), |_| true), []);
-    merge(&mut recovery, vnode, 3, 3, 6);
-    assert_eq!(recovery.due(Some(&record), OWN, Instant(9), |_| true), [(vnode, of(&[1]))]);
-    recovery.on_trusted(vnode, true);
-    assert_eq!(recovery.distrusted().nth(vnode.0 as usize), Some((vnode, Distrust::Of(of(&[1])))));
-    recovery.judge_all();
-    assert_eq!(recovery.due(Some(&record), OWN, Instant(9), |_| true), [], "nobody has it");
+    let mut refill = refill();
+    merge(&mut refill, vnode, 3, 2, 6);
+    assert_eq!(due_at(&mut refill, &record, Instant(9), |_| true), []);
+    merge(&mut refill, vnode, 3, 3, 6);
+    assert_eq!(due_at(&mut refill, &record, Instant(9), |_| true), [(vnode, of(&[1]))]);
+    refill.on_trusted(vnode, true);
+    assert_eq!(refill.distrust(vnode), Some(Scope::Of(of(&[1]))));
+    refill.judge_all();
+    assert_eq!(due_at(&mut refill, &record, Instant(9), |_| true), [], "nobody has it");
     // Without the table nothing is lacking, and one that is made later has lost nothing.
     let mut without = record.clone();
     without.tables.truncate(1);
-    recovery.judge_all();
-    assert_eq!(recovery.due(Some(&without), OWN, Instant(9), |_| true), [(vnode, of(&[]))]);
-    recovery.on_trusted(vnode, false);
-    recovery.accept_loss(Some(vnode));
-    assert_eq!(recovery.due(Some(&record), OWN, Instant(9), |_| true), [(vnode, of(&[]))]);
+    refill.judge_all();
+    assert_eq!(due_at(&mut refill, &without, Instant(9), |_| true), [(vnode, of(&[]))]);
+    refill.on_trusted(vnode, false);
+    refill.judge_all();
+    let own = refill.own_loss(vnode, Placement::new(1), &cluster(OWN, record.clone(), |_| true));
+    let OwnLoss { incarnation, era } = own.expect("it is distrusted");
+    let loss = Loss {
+        node: OWN,
+        lost: Lost::Copy { incarnation, era },
+        placement: Placement::new(1),
+        without: Vec::new(),
+        vnodes: vec![vnode],
+    };
+    let accepted = apply(&record, &Change::AcceptLoss(vec![loss])).expect("valid");
+    assert_eq!(due_at(&mut refill, &accepted, Instant(9), |_| true), [(vnode, of(&[]))]);
 }
 
 #[test]
 fn a_virtual_node_of_which_this_node_is_no_replica_is_trusted_at_once() {
     let record = record(5, &[(1, Level::One), (3, Level::Quorum)]);
-    let mut recovery = recovery();
-    let due = due(&mut recovery, Some(&record));
+    let mut refill = refill();
+    let due = due(&mut refill, &record);
     let is_none = |vnode: &VnodeIndex| !record.is_primary(OWN, *vnode, 3);
     assert_eq!(due, record.vnodes.all().filter(is_none).collect::<Vec<_>>());
 }
 
 #[test]
-fn no_virtual_node_is_trusted_again_before_the_tables_are_known() {
+fn the_store_is_asked_once_for_each_virtual_node_unless_it_fails() {
     let record = record(3, &[(3, Level::Quorum)]);
-    let (mut recovery, vnode) = (recovery(), VnodeIndex(1));
+    let (mut refill, vnode) = (refill(), VnodeIndex(1));
     for peer in [2, 3] {
-        merge(&mut recovery, vnode, 3, peer, 6);
+        merge(&mut refill, vnode, 3, peer, 6);
     }
-    assert_eq!(due(&mut recovery, None), []);
-    recovery.judge_all();
-    assert_eq!(due(&mut recovery, Some(&record)), [vnode]);
-    assert_eq!(due(&mut recovery, Some(&record)), [], "it is asked for once");
-    recovery.on_trusted(vnode, false);
-    recovery.judge_all();
-    assert_eq!(due(&mut recovery, Some(&record)), [vnode], "and again");
-    recovery.on_trusted(vnode, true);
-    assert_eq!(recovery.distrusted().count(), 7);
+    assert_eq!(due(&mut refill, &record), [vnode]);
+    assert_eq!(due(&mut refill, &record), [], "it is asked for once");
+    refill.on_trusted(vnode, false);
+    refill.judge_all();
+    assert_eq!(due(&mut refill, &record), [vnode], "and again");
+    refill.on_trusted(vnode, true);
+    assert_eq!(refill.list().len(), 7);
 }
 
 #[test]
 fn a_merge_that_began_before_a_record_named_the_loss_does_not_count() {
     let record = record(3, &[(3, Level::Quorum)]);
     let vnode = VnodeIndex(1);
-    let mut recovery = Recovery::default();
-    recovery.begin(all(8));
+    let mut refill = Refill::default();
+    refill.begin(all(8));
     for (began, is_named, is_due) in [(3, false, false), (5, true, false), (6, true, true)] {
-        recovery.on_record(is_named, Instant(5));
+        refill.ledger.set_named(is_named, Instant(5));
         for peer in [2, 3] {
-            merge(&mut recovery, vnode, 3, peer, began);
+            merge(&mut refill, vnode, 3, peer, began);
         }
-        assert_eq!(!due(&mut recovery, Some(&record)).is_empty(), is_due, "{began}");
+        assert_eq!(!due(&mut refill, &record).is_empty(), is_due, "{began}");
     }
     // A second loss forgets what was merged after the first.
-    recovery.begin(all(8));
-    recovery.on_record(true, Instant(7));
-    assert_eq!(due(&mut recovery, Some(&record)), []);
+    refill.begin(all(8));
+    refill.ledger.set_named(true, Instant(7));
+    assert_eq!(due(&mut refill, &record), []);
 }
 
 #[test]
 fn a_merge_from_a_peer_with_a_higher_floor_does_not_count() {
     let record = record(3, &[(3, Level::Quorum)]);
-    let (mut recovery, vnode) = (recovery(), VnodeIndex(1));
-    merge(&mut recovery, vnode, 3, 2, 6);
+    let (mut refill, vnode) = (refill(), VnodeIndex(1));
+    merge(&mut refill, vnode, 3, 2, 6);
     let under_higher =
         |floor| Merged { catches_up_to: Some(HybridTime(floor)), ..merged(vnode, 3, 3, 7) };
-    recovery.on_merged(&under_higher(9));
-    assert_eq!(due(&mut recovery, Some(&record)), []);
-    merge(&mut recovery, vnode, 3, 3, 8);
-    assert_eq!(due(&mut recovery, Some(&record)), [vnode]);
+    note(&mut refill, &under_higher(9));
+    assert_eq!(due(&mut refill, &record), []);
+    merge(&mut refill, vnode, 3, 3, 8);
+    assert_eq!(due(&mut refill, &record), [vnode]);
 }
 
 #[test]
 fn after_a_power_failure_a_merge_without_damaged_keys_counts_late_and_under_any_floor() {
     let (record, vnode) = (record(2, &[(2, Level::Quorum)]), VnodeIndex(1));
-    let mut recovery = recovery();
-    recovery.on_power_failure(Instant(5));
-    let began = Instant(5).plus_ms(UNREACHABLE_MS);
+    let mut refill = refill();
+    lose_power(&mut refill);
+    let began = Instant(5).plus_ms(LASTING_MS);
     let catches_up_to = Some(HybridTime(9));
-    recovery.on_merged(&Merged {
-        lacks_damaged: true,
-        catches_up_to,
-        ..merged(vnode, 2, 2, began.0)
-    });
-    assert_eq!(recovery.due(Some(&record), OWN, began, |_| true), []);
-    recovery.judge_all();
-    let due = recovery.due(Some(&record), OWN, began.plus_ms(UNREACHABLE_MS), |_| true);
+    note(
+        &mut refill,
+        &Merged { pulled: Pulled::Undamaged, catches_up_to, ..merged(vnode, 2, 2, began.0) },
+    );
+    assert_eq!(due_at(&mut refill, &record, began, |_| true), []);
+    refill.judge_all();
+    let due = due_at(&mut refill, &record, began.plus_ms(LASTING_MS), |_| true);
     assert_eq!(due, [(vnode, PlacementSet::EMPTY)]);
 }
 
@@ -274,9 +298,9 @@ fn after_a_power_failure_register_tables_need_no_merges() {
     let mut record = record(2, &[(2, Level::Quorum)]);
     for (policy, is_due) in [(ConflictPolicy::Latest, false), (ConflictPolicy::Register, true)] {
         record.tables[0].options.policy = policy;
-        let mut recovery = recovery();
-        recovery.on_power_failure(Instant(5));
-        assert_eq!(!due(&mut recovery, Some(&record)).is_empty(), is_due, "{policy}");
+        let mut refill = refill();
+        lose_power(&mut refill);
+        assert_eq!(!due(&mut refill, &record).is_empty(), is_due, "{policy}");
     }
 }
 
@@ -284,56 +308,59 @@ fn after_a_power_failure_register_tables_need_no_merges() {
 fn after_a_power_failure_all_reachable_replicas_must_be_merged() {
     let record = record(3, &[(3, Level::Quorum), (1, Level::One)]);
     let vnode = VnodeIndex(1);
-    let mut recovery = recovery();
-    recovery.on_power_failure(Instant(5));
-    let (early, late) = (Instant(6), Instant(5).plus_ms(UNREACHABLE_MS));
-    let is_due = |recovery: &mut Recovery, now, down: Option<u64>| {
-        recovery.judge_all();
-        let due = recovery.due(Some(&record), OWN, now, |peer| Some(peer.0) != down);
+    let mut refill = refill();
+    lose_power(&mut refill);
+    let (early, late) = (Instant(6), Instant(5).plus_ms(LASTING_MS));
+    let is_due = |refill: &mut Refill, now, down: Option<u64>| {
+        refill.judge_all();
+        let due = due_at(refill, &record, now, |peer| Some(peer.0) != down);
         let is_due = |(at, except): &(VnodeIndex, PlacementSet)| *at == vnode && except.is_empty();
         let found = due.iter().any(is_due);
-        due.iter().for_each(|(at, _)| recovery.on_trusted(*at, false));
+        due.iter().for_each(|(at, _)| refill.on_trusted(*at, false));
         found
     };
-    assert!(!is_due(&mut recovery, late, Some(3)), "it was compared with nobody");
+    assert!(!is_due(&mut refill, late, Some(3)), "it was compared with nobody");
     // A peer that lost its power as well distrusts what it holds.
-    recovery.on_merged(&Merged { is_trusted: false, ..merged(vnode, 3, 2, 6) });
-    assert!(!is_due(&mut recovery, early, Some(3)), "it may come up");
-    assert!(!is_due(&mut recovery, late, None), "it is up");
-    assert!(!is_due(&mut recovery, late, Some(3)), "it was up a moment ago");
-    assert!(is_due(&mut recovery, late.plus_ms(UNREACHABLE_MS), Some(3)));
-    merge(&mut recovery, vnode, 3, 3, 6);
-    assert!(is_due(&mut recovery, early, None));
+    note(&mut refill, &Merged { is_trusted: false, ..merged(vnode, 3, 2, 6) });
+    assert!(!is_due(&mut refill, early, Some(3)), "it may come up");
+    assert!(!is_due(&mut refill, late, None), "it is up");
+    assert!(!is_due(&mut refill, late, Some(3)), "it was up a moment ago");
+    assert!(is_due(&mut refill, late.plus_ms(LASTING_MS), Some(3)));
+    merge(&mut refill, vnode, 3, 3, 6);
+    assert!(is_due(&mut refill, early, None));
     // Any other loss needs peers that trust what they hold.
-    recovery.begin(all(8));
-    recovery.on_record(true, Instant(5));
-    recovery.on_merged(&Merged { is_trusted: false, ..merged(vnode, 3, 2, 6) });
-    merge(&mut recovery, vnode, 3, 3, 6);
-    assert!(!is_due(&mut recovery, late, None));
+    refill.begin(all(8));
+    refill.ledger.set_named(true, Instant(5));
+    note(&mut refill, &Merged { is_trusted: false, ..merged(vnode, 3, 2, 6) });
+    merge(&mut refill, vnode, 3, 3, 6);
+    assert!(!is_due(&mut refill, late, None));
 }
 
 #[test]
-fn a_virtual_node_whose_loss_is_accepted_needs_no_merges() {
-    let mut recovery = recovery();
-    assert_eq!(recovery.accept_loss(Some(VnodeIndex(9))), 0);
-    assert_eq!(recovery.accept_loss(Some(VnodeIndex(2))), 1);
-    assert_eq!(due(&mut recovery, None), [VnodeIndex(2)]);
-    recovery.on_trusted(VnodeIndex(2), true);
-    assert_eq!(recovery.accept_loss(None), 7);
-    assert_eq!(due(&mut recovery, None).len(), 7);
+fn an_accepted_loss_covers_its_virtual_nodes_and_no_later_loss() {
+    let (mut record, vnode) = (with_layout(record(1, &[(1, Level::One)])), VnodeIndex(2));
+    for (incarnation, era, is_due) in [(0, 1, true), (0, 0, false), (7, 1, false)] {
+        let (lost, placement) = (Lost::Copy { incarnation, era }, Placement::new(1));
+        record.layout_mut().losses =
+            vec![Loss { node: OWN, lost, placement, without: Vec::new(), vnodes: vec![vnode] }];
+        assert_eq!(due(&mut refill(), &record), Vec::from_iter(is_due.then_some(vnode)));
+    }
 }
 
 #[test]
 fn the_store_is_asked_to_trust_a_limited_number_at_a_time() {
-    let mut recovery = Recovery::default();
-    recovery.begin(all(1_000));
-    recovery.accept_loss(None);
+    let (vnodes, mut refill) = (VnodeCount::new(1_024).expect("a power of two"), Refill::default());
+    let record =
+        assignment::initial_record(ClusterId(7), RingKey(1, 2), vnodes, 1, vec![member(1)]);
+    let record = record.expect("a record");
+    refill.begin(all(1_000));
+    refill.ledger.set_named(true, Instant(5));
     let mut total = 0;
-    while recovery.is_under_way() {
-        let due = due(&mut recovery, None);
+    while refill.is_under_way() {
+        let due = due(&mut refill, &record);
         assert!(!due.is_empty() && due.len() <= TRUST_MAX);
         total += due.len();
-        due.into_iter().for_each(|vnode| recovery.on_trusted(vnode, true));
+        due.into_iter().for_each(|vnode| refill.on_trusted(vnode, true));
     }
     assert_eq!(total, 1_000);
 }
@@ -345,47 +372,47 @@ fn with_layout(record: ClusterRecord) -> ClusterRecord {
 
 #[test]
 fn while_members_change_only_owners_are_refilled() {
-    let record = with_layout(record(5, &[(3, Level::Quorum)]));
+    let record = with_layout(record(5, &[]));
     let is_owned = |vnode: &VnodeIndex| record.has_seat(OWN, *vnode);
     let (owned, others): (Vec<_>, Vec<_>) = record.vnodes.all().partition(is_owned);
     assert!(!owned.is_empty() && !others.is_empty());
-    let mut recovery = recovery();
-    recovery.on_owners(&record, OWN);
-    assert_eq!(due(&mut recovery, Some(&record)), [], "what others own is not trusted at once");
-    assert_eq!(recovery.accept_loss(None), owned.len());
-    assert_eq!(due(&mut recovery, Some(&record)), owned);
-    assert!(recovery.is_under_way());
-    owned.iter().for_each(|vnode| recovery.on_trusted(*vnode, true));
-    assert!(!recovery.is_under_way());
-    assert_eq!(recovery.distrusted().count(), others.len());
+    let mut refill = refill();
+    refill.on_record(&record, OWN, true);
+    assert_eq!(due(&mut refill, &record), owned);
+    assert!(refill.is_under_way());
+    owned.iter().for_each(|vnode| refill.on_trusted(*vnode, true));
+    assert!(!refill.is_under_way());
+    assert_eq!(refill.list().len(), others.len());
 }
 
 #[test]
 fn a_placement_is_being_refilled_only_where_the_node_has_a_seat() {
     let (record, placement) = (with_layout(record(5, &[(3, Level::Quorum)])), Placement::new(3));
     for vnode in record.vnodes.all() {
-        let mut recovery = Recovery::default();
-        recovery.on_owners(&record, OWN);
-        recovery.add(&[vnode], Some(placement));
-        assert_eq!(recovery.is_refilling(placement), record.has_seat(OWN, vnode));
+        let mut refill = Refill::default();
+        refill.on_record(&record, OWN, true);
+        refill.add(&[vnode], Cause::Learning, Scope::Of(placement.into()), Era(1));
+        assert_eq!(refill.is_refilling(placement), record.has_seat(OWN, vnode));
     }
 }
 
 #[test]
 fn merges_from_before_a_change_of_owners_do_not_count() {
     let mut record = with_layout(record(3, &[(3, Level::Quorum)]));
-    let (mut recovery, vnode) = (recovery(), VnodeIndex(1));
-    recovery.on_owners(&record, OWN);
-    merge(&mut recovery, vnode, 3, 2, 6);
+    let (mut refill, vnode) = (refill(), VnodeIndex(1));
+    refill.on_record(&record, OWN, true);
+    merge(&mut refill, vnode, 3, 2, 6);
     record.configurations[1].0 += 2;
-    recovery.on_owners(&record, OWN);
-    merge(&mut recovery, vnode, 3, 3, 7);
-    assert_eq!(due(&mut recovery, Some(&record)), []);
+    refill.on_record(&record, OWN, true);
+    let configuration = record.configurations[1];
+    let merged = |peer| Merged { configuration, ..merged(vnode, 3, peer, 7) };
+    refill.on_merged(&merged(3), &record, Instant(7));
+    assert_eq!(due(&mut refill, &record), []);
     // The owners of another virtual node change.
     record.configurations[2].0 += 2;
-    recovery.on_owners(&record, OWN);
-    merge(&mut recovery, vnode, 3, 2, 8);
-    assert_eq!(due(&mut recovery, Some(&record)), [vnode]);
+    refill.on_record(&record, OWN, true);
+    refill.on_merged(&merged(2), &record, Instant(8));
+    assert_eq!(due(&mut refill, &record), [vnode]);
 }
 
 #[test]
@@ -395,35 +422,33 @@ fn a_joint_configuration_interrupts_the_refill() {
     record.owners = vec![vec![0, 1, 2]; 8];
     let moves = vec![Move { vnode, seat: 2, to: 3, is_joint: true }];
     record.layout = Some(Layout { moves, ..Layout::default() });
-    let mut owner = recovery();
-    owner.on_owners(&record, OWN);
+    let mut owner = refill();
+    owner.on_record(&record, OWN, true);
     merge(&mut owner, vnode, 3, 2, 6);
     merge(&mut owner, vnode, 3, 3, 6);
-    assert_eq!(due(&mut owner, Some(&record)), []);
-    // If an operator accepts losses, the learner still has to copy what there is.
-    let mut recovery = recovery();
-    recovery.on_owners(&record, learner);
-    assert!(!recovery.is_under_way());
-    assert_eq!(recovery.accept_loss(None), 0);
-    assert_eq!(due(&mut recovery, Some(&record)), []);
+    assert_eq!(due(&mut owner, &record), []);
+    let mut refill = refill();
+    refill.on_record(&record, learner, true);
+    assert!(!refill.is_under_way());
+    assert_eq!(due(&mut refill, &record), []);
 }
 
 #[test]
 fn a_virtual_node_that_is_distrusted_again_needs_new_merges() {
     let record = record(3, &[(3, Level::Quorum)]);
-    let (mut recovery, vnode) = (Recovery::default(), VnodeIndex(1));
-    recovery.on_record(true, Instant(5));
+    let (mut refill, vnode) = (Refill::default(), VnodeIndex(1));
+    refill.ledger.set_named(true, Instant(5));
     for peer in [2, 3] {
-        recovery.add(&[vnode], None);
-        merge(&mut recovery, vnode, 3, peer, 6);
+        refill.add(&[vnode], Cause::Lost, Scope::All, Era(1));
+        merge(&mut refill, vnode, 3, peer, 6);
     }
-    assert_eq!(due(&mut recovery, Some(&record)), []);
+    assert_eq!(due(&mut refill, &record), []);
     for is_durable in [false, true] {
-        assert_eq!(recovery.distrust(vnode), Some(Distrust::All));
-        recovery.expect_trust(vnode);
-        recovery.on_trusted(vnode, is_durable);
+        assert_eq!(refill.distrust(vnode), Some(Scope::All));
+        refill.expect_trust(vnode);
+        refill.on_trusted(vnode, is_durable);
     }
-    assert_eq!(recovery.distrust(vnode), None);
+    assert_eq!(refill.distrust(vnode), None);
 }
 
 /// Nodes 1 and 2 would wait for each other if each needed trusted data from all others.
@@ -433,12 +458,12 @@ fn a_minority_of_the_replicas_of_a_register_table_is_refilled_together() {
     record.tables[0].options.policy = ConflictPolicy::Register;
     let vnode = VnodeIndex(1);
     let is_due = |trusted: &[u64], distrusted: &[u64]| {
-        let mut recovery = recovery();
-        trusted.iter().for_each(|peer| merge(&mut recovery, vnode, 5, *peer, 6));
+        let mut refill = refill();
+        trusted.iter().for_each(|peer| merge(&mut refill, vnode, 5, *peer, 6));
         for peer in distrusted {
-            recovery.on_merged(&Merged { is_trusted: false, ..merged(vnode, 5, *peer, 6) });
+            note(&mut refill, &Merged { is_trusted: false, ..merged(vnode, 5, *peer, 6) });
         }
-        due(&mut recovery, Some(&record)) == [vnode]
+        due(&mut refill, &record) == [vnode]
     };
     assert!(is_due(&[3, 4, 5], &[2]));
     assert!(!is_due(&[3, 4, 5], &[]), "n2 may still take part in rounds from before the loss");
@@ -452,17 +477,16 @@ fn a_seat_for_a_new_table_needs_no_merges_unless_the_node_may_have_served_the_ta
     (narrow.owners, narrow.table_id_next) = (vec![vec![1, 2, 3]; 8], TableId(2));
     let mut wide = with_layout(record(5, &[(3, Level::One), (5, Level::One)]));
     (wide.owners, wide.table_id_next) = (vec![vec![1, 2, 3, 0, 4]; 8], TableId(3));
-    let is_due = |before: &ClusterRecord, meanwhile: fn(&mut Recovery)| {
-        let mut recovery = recovery();
-        recovery.on_owners(before, OWN);
-        recovery.on_tables_known(before);
-        meanwhile(&mut recovery);
-        recovery.on_owners(&wide, OWN);
-        recovery.on_record(true, Instant(5));
-        due(&mut recovery, Some(&wide)).contains(&vnode)
+    let is_due = |before: &ClusterRecord, meanwhile: fn(&mut Refill)| {
+        let mut refill = refill();
+        refill.on_record(before, OWN, true);
+        meanwhile(&mut refill);
+        refill.on_record(&wide, OWN, true);
+        refill.ledger.set_named(true, Instant(5));
+        due(&mut refill, &wide).contains(&vnode)
     };
     assert!(is_due(&narrow, |_| {}));
-    assert!(!is_due(&narrow, |recovery| recovery.begin(all(8))), "the disk was an older copy");
+    assert!(!is_due(&narrow, |refill| refill.begin(all(8))), "the disk was an older copy");
     assert!(!is_due(&wide, |_| {}), "the node had the seat at its start");
     let with_table = ClusterRecord { table_id_next: TableId(3), ..narrow.clone() };
     assert!(!is_due(&with_table, |_| {}), "the table is older than the seat");

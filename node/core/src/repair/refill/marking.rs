@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quoit_ring::layout::{Mark, Marks};
 use quoit_ring::{ClusterRecord, NodeId, Placement, VnodeIndex};
 
-use super::Recovery;
+use super::Refill;
 use crate::random::Random;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl Marking {
     }
 }
 
-impl Recovery {
+impl Refill {
     /// Whether no virtual node waits to be judged, and no mark for its record.
     pub(crate) fn is_idle(&self) -> bool {
         self.to_judge.is_empty() && self.marking.wanted.is_empty()
@@ -43,15 +43,16 @@ impl Recovery {
         let count = wanted.len();
         record.keep_missing_marks(wanted);
         let mut has_changed = wanted.len() < count;
+        let used = record.fragment_seats();
         // Fragments are always synced, so a power failure takes none.
-        let used = if self.power_failed.is_some() { 0 } else { record.fragment_seats() };
+        let has_lost = |vnode, placement| {
+            self.list.era(vnode, placement).is_some()
+                && !self.list.is_only_unsynced(vnode, Some(placement))
+        };
         for vnode in self.to_judge.iter().filter(|_| used > 0) {
             if let Some((seat, _)) =
                 record.seats(*vnode).take(used.into()).find(|(_, owner)| *owner == own)
-                && self
-                    .distrusted
-                    .get(vnode)
-                    .is_some_and(|it| it.concerns(Placement::of_seat(seat)))
+                && has_lost(*vnode, Placement::of_seat(seat))
                 && drawn.insert(*vnode)
             {
                 Mark::new([seat], random.draw()).add_to(wanted, *vnode);
