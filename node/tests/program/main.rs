@@ -5,6 +5,7 @@
 //! Everything stays on loopback and in a temporary directory. Tests end only processes that they started, by process
 //! id.
 
+mod advice;
 mod answers;
 mod backup;
 mod bench;

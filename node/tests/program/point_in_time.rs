@@ -176,7 +176,7 @@ fn a_dropped_table_can_be_restored_until_it_is_purged() {
     up.stop();
 }
 
-fn now() -> quoit_client::WallTime {
+pub(crate) fn now() -> quoit_client::WallTime {
     let since_1970 = std::time::UNIX_EPOCH.elapsed().expect("the clock is set");
     quoit_client::WallTime(since_1970.as_millis().try_into().expect("the time fits"))
 }

@@ -4,7 +4,7 @@
 
 mod judges;
 mod protocol;
-mod server;
+pub(crate) mod server;
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;

@@ -7,24 +7,24 @@ use std::process::Stdio;
 
 use quoit_sandbox::{LIMIT, Process, Signal, Up, signal};
 
-pub(super) const READ: u16 = 0;
-pub(super) const WRITE: u16 = 1;
-pub(super) const DISCONNECT: u16 = 2;
-pub(super) const FLUSH: u16 = 3;
-pub(super) const TRIM: u16 = 4;
-pub(super) const WRITE_ZEROES: u16 = 6;
+pub(crate) const READ: u16 = 0;
+pub(crate) const WRITE: u16 = 1;
+pub(crate) const DISCONNECT: u16 = 2;
+pub(crate) const FLUSH: u16 = 3;
+pub(crate) const TRIM: u16 = 4;
+pub(crate) const WRITE_ZEROES: u16 = 6;
 
 /// The process is killed when this value is dropped.
-pub(super) struct Server {
+pub(crate) struct Server {
     process: Process,
-    pub(super) socket: PathBuf,
-    pub(super) uri: String,
+    pub(crate) socket: PathBuf,
+    pub(crate) uri: String,
 }
 
 impl Server {
     /// Starts a server at the socket with this name.
     #[track_caller]
-    pub(super) fn start(up: &Up, socket: &str, arguments: &[&str]) -> Self {
+    pub(crate) fn start(up: &Up, socket: &str, arguments: &[&str]) -> Self {
         let (socket, mut command) = (up.directory.join(socket), up.command(&["volume", "serve"]));
         command.args(arguments).arg("--socket").arg(&socket);
         let mut process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null()));
@@ -37,13 +37,13 @@ impl Server {
     }
 
     /// Stops the server in order, and returns its exit code.
-    pub(super) fn stop(mut self) -> Option<i32> {
+    pub(crate) fn stop(mut self) -> Option<i32> {
         signal(Signal::TERM, self.process.id());
         self.process.exit_code()
     }
 
     /// Connects with the oldest option, so replies are simple ones.
-    pub(super) fn connect(&self) -> Nbd {
+    pub(crate) fn connect(&self) -> Nbd {
         let mut nbd = Nbd { stream: UnixStream::connect(&self.socket).unwrap(), size_bytes: 0 };
         nbd.stream.set_read_timeout(Some(LIMIT)).unwrap();
         nbd.stream.write_all(b"\0\0\0\x03IHAVEOPT\0\0\0\x01\0\0\0\0").unwrap();
@@ -52,12 +52,12 @@ impl Server {
     }
 }
 
-pub(super) struct Nbd {
+pub(crate) struct Nbd {
     stream: UnixStream,
-    pub(super) size_bytes: u64,
+    pub(crate) size_bytes: u64,
 }
 
-pub(super) fn head(command: u16, offset: u64, length: u32) -> Vec<u8> {
+pub(crate) fn head(command: u16, offset: u64, length: u32) -> Vec<u8> {
     [
         &b"\x25\x60\x95\x13\0\0"[..],
         &command.to_be_bytes(),
@@ -70,25 +70,25 @@ pub(super) fn head(command: u16, offset: u64, length: u32) -> Vec<u8> {
 
 impl Nbd {
     /// Returns the error number of a request without data.
-    pub(super) fn ask(&mut self, command: u16, offset: u64, length: u32) -> u8 {
+    pub(crate) fn ask(&mut self, command: u16, offset: u64, length: u32) -> u8 {
         self.exchange(&head(command, offset, length))
     }
 
-    pub(super) fn write(&mut self, offset: u64, data: &[u8]) -> u8 {
+    pub(crate) fn write(&mut self, offset: u64, data: &[u8]) -> u8 {
         self.exchange(&[&head(WRITE, offset, data.len() as u32), data].concat())
     }
 
-    pub(super) fn read(&mut self, offset: u64, length: usize) -> Vec<u8> {
+    pub(crate) fn read(&mut self, offset: u64, length: usize) -> Vec<u8> {
         assert_eq!(self.ask(READ, offset, length as u32), 0);
         self.take(length)
     }
 
-    pub(super) fn is_closed_by(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn is_closed_by(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).unwrap();
         matches!(self.stream.read(&mut [0]), Ok(0))
     }
 
-    pub(super) fn exchange(&mut self, request: &[u8]) -> u8 {
+    pub(crate) fn exchange(&mut self, request: &[u8]) -> u8 {
         self.stream.write_all(request).unwrap();
         let reply = self.take(16);
         assert_eq!([&reply[..7], &reply[8..]].concat(), b"\x67\x44\x66\x98\0\0\0a cookie");
