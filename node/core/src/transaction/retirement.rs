@@ -39,9 +39,10 @@ pub(crate) struct Retirement {
 }
 
 impl Retirement {
-    /// Whether the record had a retired table at the last call of [`Retirement::advance`].
+    /// Whether the record had a table to remove or to unseal at the last call of [`Retirement::advance`]. A sealed table may have
+    /// become a registry, which stays.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.retired.is_empty()
+        !self.retired.is_empty() || !self.sealed.is_empty()
     }
 
     /// Reports to the **remover**, the first member that is up. Call this when the due lists have just been searched: a refill that
@@ -123,5 +124,37 @@ impl Retirement {
             "the transactions of the dropped table {owner} are not known to have ended, so plans still count its N={replicas}: \
              start or remove each member that is down"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quoit_ring::{ConflictPolicy, Epoch};
+
+    use super::*;
+    use crate::turn::bench::{Bench, record};
+
+    #[test]
+    fn a_sealed_table_that_is_not_to_be_removed_any_more_is_unsealed() {
+        let mut record = record(1, Vec::new());
+        let owner = record.tables[0].id;
+        record.tables[0].options.policy = ConflictPolicy::Register;
+        assert!(record.enable_transactions(owner));
+        let decisions = record.tables[0].decisions.expect("it was enabled");
+        let dropped = record.tables[0].clone();
+        let other = Table::new(record.table_id_next, "other", dropped.options.clone());
+        record.table_id_next.0 += 1;
+        record.tables.push(other.clone());
+        let mut record = record.without_table(&dropped).expect("it exists");
+        let step = HoldStep::Retire { checked: record.epoch, tables: [decisions].into() };
+        record.epoch = Epoch(record.epoch.0 + 1);
+        assert!(record.take_hold_step(&step) && record.enable_transactions(other.id));
+        assert_eq!(record.removable_tables().count(), 0, "it is the registry");
+
+        let (mut bench, mut retirement) = (Bench::new(record), Retirement::default());
+        assert_eq!(bench.call(|_, turn| retirement.advance(turn)), None);
+        assert!(retirement.is_busy(), "nothing else looks at the seal again");
+        bench.at_ms += SEAL_MS_MAX;
+        assert_eq!(bench.call(|_, turn| retirement.advance(turn)), Some(HoldStep::Unseal));
     }
 }
