@@ -98,7 +98,8 @@ impl Pool {
         if self.running.is_empty()
             && self.intervals(wanted_ms, now).0.iter().all(|it| it.units == 0)
         {
-            self.busy_since = now;
+            // The last request may only have waited for a node that has failed. One that hangs would then keep out all others.
+            (self.busy_since, self.last_ms) = (now, 0);
         }
         self.running.insert((now, client), units);
         self.used += units;
@@ -178,6 +179,13 @@ mod tests {
             pool.on_done(1, at(9_000), WANTED_MS, at(9_075));
         }
         assert_eq!(fill(&mut pool, 5_000, at(9_075)), 640);
+    }
+
+    #[test]
+    fn a_pool_that_was_idle_forgets_a_slow_request() {
+        let mut pool = Pool::default();
+        pool.on_done(1, Instant(0), WANTED_MS, Instant(0).plus_ms(4_000));
+        assert_eq!(fill(&mut pool, 3_000, Instant(0).plus_ms(6_000)), 64);
     }
 
     #[test]
