@@ -57,8 +57,9 @@ pub struct RestorePass {
     vnodes: BTreeMap<u32, Option<Key>>,
     /// The lanes that are left, each with the number of the next batch. They are read backwards, from the latest batch on.
     lanes: Option<BTreeMap<Lane, Option<u64>>>,
-    /// The virtual nodes that are still to be searched for the batches from before a loss, each with the last key that was found.
-    searched: BTreeMap<u32, Option<Key>>,
+    /// The virtual nodes that are still to be searched for the batches from before a loss, each with the last key that was found: before
+    /// the keys are read, and afterwards.
+    searches: [BTreeMap<u32, Option<Key>>; 2],
 }
 
 #[derive(Debug)]
@@ -79,7 +80,7 @@ impl RestorePass {
         let target = target.with_profile(&Profile::new().throttling(Throttling::Pace));
         Some(Self {
             copier: Copier { restore, target, copied: AtomicU64::new(0) },
-            searched: vnodes.clone(),
+            searches: [vnodes.clone(), vnodes.clone()],
             vnodes,
             lanes: None,
         })
@@ -130,22 +131,29 @@ impl RestorePass {
             on_progress(format!("{} values; {part}", copier.copied.load(Ordering::Relaxed)))
         };
 
+        let (history, at) = (definition.history().expect("the source has it"), copier.restore.at);
+        let (base, is_broken) = (history.breaks.base(), history.breaks.concern(at));
+        let search = |vnode, after| copier.copy_found_batches(source, (vnode, after), base);
+        let tell_search = |vnode: u32| tell(format!("history in vnode {vnode}"));
+        if is_broken {
+            // A key that has gone back claims all the time since its older value was written. These batches know better, and the first
+            // write of a key wins.
+            copy_parts(&mut self.searches[0], search, tell_search).await?;
+        }
+
         let tell_vnode = |vnode: u32| tell(format!("vnode {vnode} of {}", record.vnodes.get()));
         let copy_vnode = |vnode, after| copier.copy_keys(source, vnode, after);
         copy_parts(&mut self.vnodes, copy_vnode, tell_vnode).await?;
 
         let lanes = definition.tracking.iter().flat_map(|tracking| tracking.lanes.all());
         let lanes = self.lanes.get_or_insert_with(|| lanes.map(|lane| (lane, None)).collect());
-        let (history, at) = (definition.history().expect("the source has it"), copier.restore.at);
-        let base = history.breaks.base();
         let copy_lane = |lane, next| copier.copy_batches(source, lane, next, base);
         copy_parts(lanes, copy_lane, |Lane(lane)| tell(format!("history of lane {lane}"))).await?;
-        if !history.breaks.concern(at) {
+        if !is_broken {
             return Ok(());
         }
-        let search = |vnode, after| copier.copy_found_batches(source, (vnode, after), base);
-        copy_parts(&mut self.searched, search, |vnode| tell(format!("history in vnode {vnode}")))
-            .await?;
+        // A lane may have stored its last batch from before the loss meanwhile.
+        copy_parts(&mut self.searches[1], search, tell_search).await?;
         // No number shows that one of these batches is missing.
         let kept_at = WallTime(source.driver.runtime.wall().0.saturating_sub(History::SPARE_MS));
         match history.window(kept_at).is_some_and(|window| window.earliest <= at) {

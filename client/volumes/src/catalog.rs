@@ -138,7 +138,12 @@ impl Catalog {
                 generation = parent.generation;
             }
         }
-        self.losses.retain(|loss| self.parents.keys().any(|it| loss.generations.contains(it)));
+        self.losses.retain(|loss| {
+            self.parents
+                .keys()
+                .chain([&self.restoring.start])
+                .any(|it| loss.generations.contains(it))
+        });
         if self.images.len() > IMAGES_MAX {
             return Err(Error::Invalid(
                 "a volume may have 1,024 snapshots and clones together: delete one first"

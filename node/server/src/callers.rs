@@ -423,6 +423,7 @@ fn record_for_clients(message: &mut ClientResponse) -> Option<&mut Option<Shared
 /// Leaves out of a record what a client of the previous release would refuse.
 fn withhold_unknown(record: &mut ClusterRecord) {
     record.hide_kept_tables();
+    record.layout.iter_mut().for_each(|layout| layout.losses.clear());
     if let Some(extension) = &mut record.extension {
         // Nodes then refuse to recover from this record, which lacks what the client cannot decode.
         extension.version = extension.version.min(PREVIOUS_VERSION);

@@ -98,12 +98,24 @@ impl ClusterRecord {
             )
         };
         self.interrupt_tables(|table| !lost(table).is_empty());
+        if vnodes.iter().any(|it| before.is_upgraded_by_move(*it)) {
+            self.upgrade();
+        }
         for table in self.tables.iter_mut().filter(|it| it.has_volumes) {
             let lost = lost(table);
             if !lost.is_empty() {
                 table.add_gap(Gap::new(self.epoch, self.vnodes, &lost, &[]));
             }
         }
+    }
+
+    /// Whether the end of a move in a virtual node [upgrades](Self::is_upgraded) the record, because it leaves a gap or a break.
+    pub fn is_upgraded_by_move(&self, vnode: VnodeIndex) -> bool {
+        let is_noted = |table: &Table| {
+            (table.has_volumes || table.history().is_some())
+                && self.is_majority(vnode, table, |node| self.is_dead(node))
+        };
+        !self.is_upgraded() && !self.layout().dead.is_empty() && self.tables.iter().any(is_noted)
     }
 
     /// The tables that are interrupted if these members lose their seats without their help, because they are a majority of the

@@ -252,6 +252,30 @@ fn a_loss_lets_the_feed_and_the_indexes_begin_anew_once_it_has_had_its_effect() 
 }
 
 #[test]
+fn a_history_outlasts_a_loss_with_other_numbers_but_not_the_discard_of_its_events() {
+    use crate::layout::{Change, Loss, Lost, apply};
+    let mut it =
+        History::active(&[TrackingChange::EnableHistory { period_ms: 3_600_000, lanes: None }]);
+    let history = |it: &History| it.tracking().history.clone().expect("it is on");
+    let (before, placement) = (history(&it), it.0.tables[0].placement());
+    let lost = Lost::Copy { incarnation: 1, era: 1 };
+    let (without, vnodes) = (vec![NodeId(2)], it.0.vnodes.all().collect());
+    let loss = Loss { node: NodeId(1), lost, placement, without, vnodes };
+    it.0 = apply(&it.0, &Change::AcceptLoss(vec![loss])).expect("valid");
+    let after = history(&it);
+    assert_eq!((after.id, after.window(NOW)), (before.id, before.window(NOW)));
+    let late = WallTime(NOW.0 + 86_400_000);
+    assert!(after.breaks.base() > 0 && after.breaks.concern(late));
+    assert!(it.take(&TrackingStep::Age(NOW)));
+    assert_eq!([NOW, late].map(|at| history(&it).breaks.concern(at)), [true, false]);
+    let bytes = rmp_serde::to_vec(&it.0).expect("plain data");
+    assert_eq!(rmp_serde::from_slice::<ClusterRecord>(&bytes).expect("valid"), it.0);
+
+    it.change(DiscardEvents);
+    assert_ne!(history(&it).id, before.id);
+}
+
+#[test]
 fn impossible_changes_are_refused_and_repeated_ones_change_nothing() {
     let mut it = History::active(&[feed(), index("a")]);
     let with = |change: fn(&mut FeedOptions)| {

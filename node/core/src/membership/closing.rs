@@ -26,7 +26,7 @@ use quoit_ring::layout::{Change, Closing};
 use quoit_ring::{ClusterRecord, NodeId, Placement, Preference, Quorum, VnodeIndex};
 use quoit_storage::layout::StoredKey;
 
-use super::joint::{COMPLETE_AGAIN_MS, Joint, Stand, Version, is_promising};
+use super::joint::{COMPLETE_AGAIN_MS, Joint, Stand, Version, is_promising, upgrade_wait};
 use crate::cluster::Cluster;
 use crate::cluster::quorum::Tally;
 use crate::repair::anti_entropy::Pulled;
@@ -142,7 +142,9 @@ fn steps(
     let is_up = &|peer| cluster.liveness.is_connected(peer);
     let next = |placement| match refill.distrust(vnode) {
         Some(_) => Next::Wait(Reason::Refill(cluster.own())),
-        None => rule.next(Subject { vnode, placement, ledger, is_up }, Goal::Shrink(&closed)),
+        None => upgrade_wait(vnode, cluster).unwrap_or_else(|| {
+            rule.next(Subject { vnode, placement, ledger, is_up }, Goal::Shrink(&closed))
+        }),
     };
     let placements = rule.placements().filter(|it| closing.only.is_none_or(|only| only == *it));
     placements.map(|placement| (placement, next(placement))).collect()

@@ -6,6 +6,7 @@
 use quoit_ring::layout::{Change, MOVES_PER_CHANGE_MAX, PlannedMove};
 use quoit_ring::{ConfigurationNumber, NodeId, Placement, VnodeIndex};
 
+use crate::cluster::Cluster;
 use crate::repair::anti_entropy::transfer::{Purpose, TransferId, Transfers};
 use crate::repair::completion::{Next, Reason};
 use crate::time::Instant;
@@ -98,6 +99,12 @@ impl Joint {
     fn to_end(&self) -> (VnodeIndex, ConfigurationNumber) {
         (self.stand.planned.vnode, self.stand.configuration)
     }
+}
+
+/// What a move waits for before the rule is asked, if its end would upgrade the record.
+pub(super) fn upgrade_wait(vnode: VnodeIndex, cluster: &Cluster) -> Option<Next> {
+    cluster.consensus.current().filter(|it| it.is_upgraded_by_move(vnode))?;
+    Some(Next::Wait(Reason::Upgrade(cluster.not_upgraded()?)))
 }
 
 /// Whether the rule lets a joint configuration begin: all that it needs can be asked.

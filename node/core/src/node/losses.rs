@@ -34,7 +34,8 @@ impl NodeCore {
             let lost = match goal {
                 _ if !is_wanted(it.vnode) => return,
                 Goal::Refill(loss) | Goal::Resync(loss) => {
-                    is_repairing |= matches!(rule.next(it, goal), Next::Pull(_));
+                    is_repairing |=
+                        matches!(rule.next(it, goal), Next::Pull(_)) || rule.is_outdated(it);
                     Lost::Copy { incarnation: loss.incarnation, era: loss.era }
                 }
                 Goal::DropBlock(_) => Lost::Blocks,

@@ -15,18 +15,24 @@ impl Cluster {
     pub(crate) fn has_previous_release(&self) -> bool {
         self.liveness.of_previous_release().any(|node| self.is_member(node))
     }
+
+    /// A member for which the upgrade of the record must wait. One of the previous release could follow no later record, and the release
+    /// of one that is away is unknown.
+    pub(crate) fn not_upgraded(&self) -> Option<NodeId> {
+        let record = self.consensus.current().filter(|record| !record.is_upgraded())?;
+        let is_upgraded =
+            |node| self.liveness.is_connected(node) && !self.liveness.is_previous(node);
+        self.consensus
+            .members()
+            .find(|it| *it != self.own() && !record.is_dead(*it) && !is_upgraded(*it))
+    }
 }
 
 impl NodeCore {
-    /// Why the record must not be upgraded yet. A member of the previous release could follow no later record, and the release of a
-    /// member that is away is unknown. The texts name the feature, in the plural and in the singular.
+    /// Why the record must not be upgraded yet. The texts name the feature, in the plural and in the singular.
     pub(super) fn upgrade_refusal(&self, things: &str, thing: &str) -> Option<Failure> {
-        let record = self.record().filter(|record| !record.is_upgraded())?;
-        let (own, liveness) = (self.cluster.own(), &self.cluster.liveness);
-        let is_upgraded = |node: NodeId| liveness.is_connected(node) && !liveness.is_previous(node);
-        let mut members = self.cluster.consensus.members();
-        let node = members.find(|it| *it != own && !record.is_dead(*it) && !is_upgraded(*it))?;
-        Some(if liveness.is_connected(node) {
+        let node = self.cluster.not_upgraded()?;
+        Some(if self.cluster.liveness.is_connected(node) {
             let reason = format!(
                 "{node} runs an older version, which cannot read {things} in the cluster record: upgrade it first"
             );

@@ -23,6 +23,8 @@ use crate::time::Instant;
 
 /// How long comparisons may leave keys different before the peer counts as damaged, in milliseconds. Rebuilds get this time first.
 pub(crate) const LASTING_MS: u64 = 10_000;
+/// For how long a comparison is recent enough for an operator's decision, in milliseconds.
+const FRESH_MS: u64 = 2_000;
 
 /// Why this node compares itself with the replicas of a virtual node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,6 +139,14 @@ impl<'a> Rule<'a> {
         let mut without = Vec::from_iter(self.others(it).filter(|peer| lacking(*peer)));
         without.sort_unstable();
         Some(without)
+    }
+
+    /// Whether a peer that is up would be given up for a flaw that it may have mended since its last comparison.
+    pub(crate) fn is_outdated(&self, it: Subject<'_>) -> bool {
+        let is_flawed = |peer: &NodeId| (it.is_up)(*peer) && self.flaw(it, *peer).is_some();
+        self.living(it)
+            .filter(is_flawed)
+            .any(|peer| self.now.ms_since(it.with(peer).began) > FRESH_MS)
     }
 
     /// The replica needs everything that enough others have held after its loss ([`Needs::is_met`]).

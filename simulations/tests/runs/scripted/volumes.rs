@@ -277,3 +277,13 @@ fn a_backup_from_after_a_loss_has_the_same_errors_and_one_from_before_has_none()
     wait(begin_restore(&backup).finish()).unwrap();
     assert_eq!([1, 3].map(|it| byte_at(&open(&backup), it, 0)), [Ok(1), Ok(0)]);
 }
+
+#[test]
+fn a_loss_during_a_restore_concerns_its_images_whatever_is_deleted_meanwhile() {
+    let memory = with_pieces(1);
+    let restore = begin_restore(&memory);
+    lose(&memory, &1_u32.to_be_bytes());
+    wait(volumes_in(&memory).delete("disk", true)).unwrap();
+    wait(restore.finish()).unwrap();
+    assert_eq!([0, 1].map(|it| byte_at(&open(&memory), it, 0)), [Ok(1), Err(Error::Lost)]);
+}

@@ -98,6 +98,27 @@ fn the_owners_that_stay_get_everything_before_the_others_lose_their_seats() {
 }
 
 #[test]
+fn a_dead_majority_of_a_volume_is_given_up_only_when_all_members_can_read_the_gap() {
+    let with_dead = |number| {
+        let mut record = removing(number);
+        // n3 is lost too, so n4 is the only replica that is left.
+        record.members[2].zone.datacenter = "other".to_owned();
+        record.owners = vec![vec![3, 0, 1, 2]];
+        let layout = record.layout.as_mut().expect("it has one");
+        (layout.moves[0].seat, layout.leaving) = (1, Vec::new());
+        layout.dead = Vec::from_iter((1..=3).map(NodeId));
+        record.members.push(crate::turn::bench::member(5));
+        record.tables[0].has_volumes = true;
+        record
+    };
+    let mut node = Node::new(with_dead(BEFORE));
+    node.bench.cluster.liveness.on_connected(NodeId(5), quoit_ring::VERSION - 1);
+    assert_eq!(node.advance(), []);
+    node.bench.cluster.liveness.on_connected(NodeId(5), quoit_ring::VERSION);
+    assert!(matches!(node.advance()[..], [Change::Enter(_)]));
+}
+
+#[test]
 fn a_removal_waits_for_an_owner_that_is_away_unless_it_is_dead() {
     for is_dead in [false, true] {
         let with_dead = |number| {

@@ -7,7 +7,7 @@ use quoit_ring::{ClusterRecord, ConfigurationNumber, HybridTime, NodeId, Placeme
 
 use self::fill::{FILL_AGAIN_MS, LastPass, Pass};
 use crate::cluster::Cluster;
-use crate::membership::joint::{COMPLETE_AGAIN_MS, Joint, Stand, is_promising};
+use crate::membership::joint::{COMPLETE_AGAIN_MS, Joint, Stand, is_promising, upgrade_wait};
 use crate::repair::anti_entropy::Pulled;
 use crate::repair::anti_entropy::transfer::{Ended, Purpose};
 use crate::repair::completion::{Goal, Ledger, Next, Rule, Subject};
@@ -176,7 +176,9 @@ impl Progress {
         ledger: &Ledger,
         cluster: &Cluster,
     ) -> Vec<(Placement, Next)> {
-        self.ask(record, rule, ledger, cluster, |it, goal| (it.placement, rule.next(it, goal)))
+        self.ask(record, rule, ledger, cluster, |it, goal| {
+            (it.placement, upgrade_wait(it.vnode, cluster).unwrap_or_else(|| rule.next(it, goal)))
+        })
     }
 
     /// Asks the rule about each placement of the tables that use the seat.

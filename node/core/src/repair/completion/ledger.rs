@@ -45,6 +45,8 @@ pub(super) struct Compared {
     pub(super) differs_since: Option<Instant>,
     /// When the latest comparison began that has given everything to a trusted peer.
     pub(super) pushed: Option<Instant>,
+    /// When the latest comparison began.
+    pub(super) began: Instant,
     /// Whether the peer did not count as a replica when it was last asked.
     pub(super) is_distrusted: bool,
 }
@@ -76,7 +78,7 @@ impl Compared {
             (Pulled::All, true) => &[Got::All],
         };
         got.iter().for_each(|got| _ = self.firsts[*got as usize].get_or_insert(now));
-        self.is_distrusted = !merged.is_trusted;
+        (self.is_distrusted, self.began) = (!merged.is_trusted, merged.began);
         if got.contains(&Got::All) {
             (self.in_sync, self.differs_since) = (Some(merged.since), None);
         } else if merged.is_trusted && !got.is_empty() {

@@ -17,6 +17,8 @@ pub(crate) enum Reason {
     Voters,
     /// This member is needed, and cannot be reached.
     Member(NodeId),
+    /// The record is to note a loss, and this member may not be able to read that.
+    Upgrade(NodeId),
     /// This owner distrusts its data. It may be this node.
     Refill(NodeId),
     /// This owner has a higher floor, which this node cannot promise.
@@ -55,6 +57,9 @@ impl Reason {
             Self::Member(node) => format!(
                 "for {node}, which this node needs and cannot reach: start {node}, or check the network; if it never \
                  comes back, run `quoit remove {node}`"
+            ),
+            Self::Upgrade(node) => format!(
+                "until {node} runs this version, which the cluster record needs to note a loss: upgrade and start {node}"
             ),
             Self::Refill(node) => format!(
                 "until {node} is refilled, which has lost data: start the replicas that are down; if they are lost for \

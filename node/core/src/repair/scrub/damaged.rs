@@ -159,7 +159,11 @@ impl DamagedKeys {
             self.rebuilt += u64::from(self.keys.remove(&key).is_some());
         } else if is_replica_of(&key, turn.cluster) {
             if let Some((_, rebuilds)) = self.keys.get_mut(&key) {
-                *rebuilds = rebuilds.saturating_add(1);
+                // A replica that is away may have the key, so the count begins when all are back.
+                let others =
+                    turn.cluster.table(key.table()).map(|it| living_others(&key, it, turn.cluster));
+                let are_up = others.iter().flatten().all(|it| turn.cluster.liveness.is_up(*it));
+                *rebuilds = if are_up { rebuilds.saturating_add(1) } else { 0 };
             }
             rebuild_or_drop(key, turn);
         } else {
