@@ -192,7 +192,7 @@ impl World {
             != PEER_VERSION
         {
             for two in 1..cluster.machines.len() {
-                cluster.inject(quoit_simulated_cluster::Fault::Break { one: 0, two }, self);
+                cluster.inject(quoit_simulated_cluster::Fault::Disconnect { one: 0, two }, self);
             }
         }
         ask_all_nodes(cluster, &AcceptLoss { vnode: None }.into());
