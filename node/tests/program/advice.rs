@@ -1,5 +1,8 @@
 //! Follows the advice of `quoit status` word for word, until no problem is left.
 
+mod placement;
+mod settings;
+
 use std::fs;
 use std::process::Stdio;
 
@@ -60,10 +63,14 @@ fn wait_until_well(up: &Up) {
     until("no problem is left", || wanted(problems(up), |it| it.contains("no problems")));
 }
 
-/// Starts a new node with the services of the others, and waits until its join is staged.
 fn join(up: &Up, number: u16) -> Process {
-    let (name, index) = (format!("n{number}"), usize::from(number) - 1);
     up.add_node(number);
+    start_joining(up, number)
+}
+
+/// Starts a new node with the services of the others, and waits until its join is staged.
+fn start_joining(up: &Up, number: u16) -> Process {
+    let (name, index) = (format!("n{number}"), usize::from(number) - 1);
     up.edit_config(&name, |text| {
         format!("{text}\n[http]\ndata = true\n[s3]\nlisten = \"{}\"\n", up.s3_address(index))
     });
@@ -263,4 +270,18 @@ fn a_full_table_gets_room() {
     run(&up, &advised(&up, "tables alter small").replace("SIZE", "1G"));
     wait_until_well(&up);
     run(&up, "put small ben plums");
+}
+
+#[test]
+#[ignore = "slow: .ci/deep stories"]
+fn events_without_a_majority_are_published_when_the_nodes_run_again() {
+    let up = cluster().vnodes(16).start();
+    run(&up, "tables create orders --feed on");
+    for node in ["n2", "n3"] {
+        up.kill(node);
+    }
+    run(&up, "put orders ann paid --w one");
+    wait_for_problem(&up, "the events are stored with their keys, and are published then");
+    let _nodes = ["n2", "n3"].map(|node| up.serve(node));
+    wait_until_well(&up);
 }

@@ -10,10 +10,10 @@ use quoit_sandbox::{Launcher, Up, describe, until};
 use crate::backup::{fill, held};
 use crate::cluster;
 
-const URL: &str = "s3://bucket/quoit";
+pub(super) const URL: &str = "s3://bucket/quoit";
 const SECRET: &str = "the/secret+of+the+bucket";
 const TOKEN: &str = "the-session-token";
-const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
+pub(super) const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 const TABLES: [&str; 3] = ["names", "carts", "bank"];
 const SCHEDULE: [&str; 7] = ["backup", "schedule", "--every", "300 Days", "--keep", "400D", "--to"];
 
@@ -151,7 +151,7 @@ fn the_restore_of_a_small_table_reads_no_value_of_a_large_one() {
 }
 
 /// Sets the schedule, after each mistake in the settings has been refused with its cause.
-fn schedule(up: &Up, server: &Server, scratch: &Path) {
+pub(super) fn schedule(up: &Up, server: &Server, scratch: &Path) {
     let to = |url| [&SCHEDULE[..], &[url]].concat();
     let write_credentials = |id: &str| {
         let text = format!(
