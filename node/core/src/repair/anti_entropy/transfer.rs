@@ -599,7 +599,11 @@ impl Transfer {
                 record.is_moving_to(turn.own(), id.vnode)
             }
             Purpose::GiveUp => true,
-            Purpose::Exchange => !turn.cluster.is_relabelling,
+            // While no table has the placement, its seats move without a new number.
+            Purpose::Exchange => {
+                let is_replica = |node| record.is_primary(node, id.vnode, id.placement);
+                !turn.cluster.is_relabelling && is_replica(turn.own()) && is_replica(id.peer)
+            }
             Purpose::Close => {
                 record.joint_closing(id.vnode).is_some_and(|it| it.driver == turn.own())
             }

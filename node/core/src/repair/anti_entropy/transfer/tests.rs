@@ -89,6 +89,18 @@ fn a_transfer_ends_if_the_configuration_number_changes() {
 }
 
 #[test]
+fn a_transfer_of_an_exchange_ends_if_a_seat_has_moved_without_a_new_number() {
+    for (row, ended) in [([0, 2, 3], 0), ([0, 1, 2], 1), ([0, 1, 3], 1)] {
+        let mut record = record(1, Vec::new());
+        (record.owners, record.configurations) = (vec![row.to_vec()], vec![NUMBER]);
+        let mut bench = Bench::new(record);
+        bench.call(|state, turn| state.transfers.begin(ID, Purpose::Exchange, NUMBER, turn));
+        bench.call(|state, turn| state.transfers.follow_record(turn));
+        assert_eq!(bench.state.transfers.take_ended_with(OWNER).len(), ended, "{row:?}");
+    }
+}
+
+#[test]
 fn a_copy_ends_if_its_move_is_cancelled() {
     for (purpose, ended) in [(Purpose::Fill, 1), (Purpose::GiveUp, 0)] {
         let (mut bench, _) = comparing(purpose);
