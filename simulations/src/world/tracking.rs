@@ -49,8 +49,8 @@ pub(super) struct TrackingUsers {
     pub(super) exposed: BTreeSet<u32>,
     /// Whether the faults have ended. Watchers stop then.
     is_calm: bool,
-    /// Whether no event waits, so that global indexes cannot lag.
-    are_publishers_done: bool,
+    /// The time in the final phase at which no event waited, so that global indexes had all earlier changes.
+    published_us: Option<u64>,
     /// Why a read of the final phase has failed.
     failure: Option<String>,
 }

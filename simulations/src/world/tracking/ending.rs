@@ -69,9 +69,10 @@ impl World {
             return;
         }
         self.wait_for_publishers(cluster);
+        let published_us = cluster.time_us();
         self.refresh_clients(cluster);
         self.wait_for_clients(cluster, PATIENCE_US);
-        self.tracking.are_publishers_done = true;
+        self.tracking.published_us = Some(published_us);
         self.read_all_feeds(cluster);
         self.query_all_indexes(cluster);
         // Values may have expired meanwhile.

@@ -114,11 +114,11 @@ impl World {
             return;
         }
 
-        // A global index may lag, except in the final phase.
-        let keys =
-            (0..KEYS).filter(|_| query.index.is_local() || self.tracking.are_publishers_done);
+        // A global index lags behind each change since the outboxes were empty, such as an expiry.
+        let since_us =
+            if query.index.is_local() { Some(query.began_us) } else { self.tracking.published_us };
         let unchanged = Vec::from_iter(
-            keys.filter_map(|key| self.unchanged_item(cluster, key, query.began_us)),
+            (0..KEYS).filter_map(|key| self.unchanged_item(cluster, key, since_us?)),
         );
         let fault =
             local_indexes::find_fault((query.index, &query.partition), &query.rows, &unchanged);
