@@ -56,8 +56,10 @@ impl RegisterOperation {
         let former = self.present.reserving.take();
         let was_brief = former.as_ref().is_some_and(|it| it.term == Term::Brief);
         let held = former.filter(|_| continues).map(|it| (it.term, it.until));
+        // A further attempt is no further change. It shows a rival, who would take the key over and put hybrid time ahead.
+        let is_change = self.first_sent == Some(self.ballot.time) && self.may_be_repeated();
         let wants_long = matches!(held, Some((Term::Long, _)))
-            || (self.may_be_repeated() && register_keys.reserved.count(&self.stored_key));
+            || (is_change && register_keys.reserved.count(&self.stored_key));
         let wants_brief = self.deserves_brief_reservation(has_intent);
         if (wants_long || wants_brief) && !self.tally.is_joint() && !codec::has_out_of_line(state) {
             let mut reserve_for = |term| self.reserve_for(term, held, state, turn, register_keys);

@@ -64,6 +64,22 @@ fn changes_of_a_reserved_key_take_one_step() {
 }
 
 #[test]
+fn the_attempts_of_one_change_reserve_no_key() {
+    let mut key = Coordinator::holding(&state(10, "0"));
+    key.begin([add_one()]);
+    for _ in 0..3 {
+        key.serve([OWN, B]);
+        let rival = key.other_ballot();
+        [OWN, B, C].into_iter().for_each(|node| key.replica(node).promised = Some(rival));
+        key.serve([OWN, B]);
+        key.wait();
+    }
+    key.serve([OWN, B]);
+    key.serve([OWN, B]);
+    assert_eq!((value_of(&changed(key.response(0))), key.reserved_until()), (Some("1"), None));
+}
+
+#[test]
 fn a_reservation_ends_with_its_time_with_the_record_and_with_a_round_that_fails() {
     let mut key = Coordinator::reserved();
     key.bench.at_ms += 11_000;
