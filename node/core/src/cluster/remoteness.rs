@@ -27,9 +27,9 @@ pub(crate) struct Remoteness {
 }
 
 impl Remoteness {
-    /// A peer's message has waited for the processor.
+    /// A peer's message has waited for the processor. The slower that is, the later the next message shows it.
     pub(crate) fn on_wait(&mut self, waited_ms: u64, now: Instant) {
-        self.backlog_until = if waited_ms >= LATE_MS { now.plus_ms(LATE_MS) } else { now };
+        self.backlog_until = if waited_ms >= LATE_MS { now.plus_ms(waited_ms) } else { now };
     }
 
     /// Whether further probes are needed. One late echo must not count for ever.
@@ -87,5 +87,24 @@ impl Cluster {
                 "this node's processor or links are slow: ask another",
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::time::Instant;
+    use crate::turn::bench::{Bench, record};
+
+    #[test]
+    fn a_backlog_counts_for_as_long_as_a_message_has_waited_or_until_one_has_not() {
+        let (mut cluster, at) =
+            (Bench::new(record(1, Vec::new())).cluster, |ms| Instant(0).plus_ms(ms));
+        let mut is_remote = |wait_ms: Option<u64>, at_ms| {
+            wait_ms.into_iter().for_each(|it| cluster.process.remoteness.on_wait(it, at(at_ms)));
+            cluster.judge_remoteness(at(at_ms));
+            cluster.process.remoteness.is_remote
+        };
+        assert!(is_remote(Some(900), 0) && is_remote(None, 800) && !is_remote(None, 900));
+        assert!(is_remote(Some(900), 1_000) && !is_remote(Some(10), 1_100));
     }
 }
