@@ -4,6 +4,7 @@
 //! once. If it does not, and no packet of it arrives either, the node is **unresponsive**, and operations leave it as if the connection
 //! were lost. [`quoit_protocol::vigil`] has the times.
 
+use quoit_protocol::change::AskTime;
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
 use quoit_protocol::vigil::{LOOK_MS, QUIET_MS, RoundTrip};
 use quoit_ring::NodeId;
@@ -14,6 +15,8 @@ use crate::{Effect, Instant, LinkId, OperationId, Session};
 
 /// How much longer an operation waits if it cannot be repeated, or if that is costly.
 const LAST_CHANCE_MS: u64 = 700;
+/// When in that time the node gets another probe. A multiple of [`LOOK_MS`].
+const PROBED_AGAIN_MS: u64 = 350;
 
 /// What a session knows about the signs of life of one connection.
 #[derive(Debug, Default)]
@@ -81,9 +84,18 @@ impl Session {
             vigil.probed_ms += LOOK_MS;
             if let Some(overdue_ms) = vigil.probed_ms.checked_sub(vigil.round_trip.patience_ms()) {
                 vigil.is_unresponsive = true;
+                if overdue_ms == PROBED_AGAIN_MS {
+                    self.probe_again(node, effects);
+                }
                 self.leave_unresponsive(now, node, overdue_ms >= LAST_CHANCE_MS, effects);
             }
         }
+    }
+
+    /// A node that runs acknowledges the packet at once, even if its requests wait in a long queue. Nobody needs the answer.
+    fn probe_again(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
+        let (request, link) = (self.next_request(), self.peers.nodes.get(&node).and_then(Peer::up));
+        effects.extend(link.map(|link| Effect::Send { link, request, message: AskTime {}.into() }));
     }
 
     /// Ends the attempts at a node whose operations can go to another primary. With `is_final`, writes that cannot be repeated end as

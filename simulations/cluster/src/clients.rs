@@ -31,6 +31,8 @@ struct Link {
     /// Arrival time of the last message to the node, and of the last answer: later ones arrive no
     /// earlier.
     arrived_us: [u64; 2],
+    /// When the first packet arrives that acknowledges a request, and of which the session has not heard.
+    acknowledged_us: Option<u64>,
     /// The tables that the answers to requests may leave out.
     known: BTreeMap<u64, KnownTables>,
 }
@@ -186,6 +188,15 @@ impl SimulatedCluster {
 
     pub(crate) fn on_client_tick(&mut self, client: usize, watcher: &mut dyn Watcher) {
         if self.clients[client].tick_at == Some(self.time_us) {
+            // As in the library's driver, packets show that a node runs, although it has not answered a probe yet.
+            let Client { session, links, .. } = &mut self.clients[client];
+            let has_packet = |link: &LinkId| {
+                let acknowledged = links.get_mut(link).map(|it| &mut it.acknowledged_us);
+                acknowledged.and_then(|it| it.take_if(|at_us| *at_us <= self.time_us)).is_some()
+            };
+            for link in Vec::from_iter(session.probed_links().filter(has_packet)) {
+                self.client(client, SessionEvent::Heard { link }, watcher);
+            }
             self.clients[client].tick_at = None;
             self.client(client, SessionEvent::Tick, watcher);
         }
@@ -201,8 +212,14 @@ impl SimulatedCluster {
 
     fn open_link(&mut self, client: usize, link: LinkId, node: usize) {
         let connection = ConnectionId(self.new_id());
-        let entry =
-            Link { node, connection, open: false, arrived_us: [0; 2], known: BTreeMap::new() };
+        let entry = Link {
+            node,
+            connection,
+            open: false,
+            arrived_us: [0; 2],
+            acknowledged_us: None,
+            known: BTreeMap::new(),
+        };
         self.clients[client].links.insert(link, entry);
         let at_us = self.time_us + 2 * self.hop_us(client, node);
         self.queue.push(at_us, Event::ClientOpened { client: client as u16, link });
@@ -243,6 +260,22 @@ impl SimulatedCluster {
         message.put(request, &mut frame);
         let connection = entry.connection;
         self.queue.push(at_us, Event::ToNode { at_us, connection, frame });
+    }
+
+    /// A request has arrived. Unless the process is paused, its transport acknowledges that after the present event, however long the
+    /// request waits for the core.
+    pub(crate) fn acknowledge(&mut self, connection: ConnectionId) {
+        let Some(&(client, link)) = self.connections.get(&connection) else { return };
+        let (node, datacenter) =
+            (self.clients[client].node_of(link), self.clients[client].datacenter);
+        let machine = &self.machines[node];
+        if machine.paused_until_us <= self.time_us {
+            let way_us = self.network.layout.delay_us_min + self.distance_us(datacenter, node);
+            let at_us = machine.busy_until_us.max(self.time_us) + way_us;
+            let entry =
+                self.clients[client].links.get_mut(&link).expect("a connection has its link");
+            entry.acknowledged_us.get_or_insert(at_us);
+        }
     }
 
     pub(crate) fn on_request(

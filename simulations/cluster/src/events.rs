@@ -137,6 +137,7 @@ impl SimulatedCluster {
             Event::Deliver { way, .. } => Some(way.from),
             Event::InProcess { at, .. } => Some(at.node),
             Event::ToNode { connection, .. } => {
+                self.acknowledge(*connection);
                 let at = self.connections.get(connection);
                 at.map(|(client, link)| self.clients[*client].node_of(*link))
             }

@@ -38,7 +38,8 @@ fn a_plain_write_to_a_register_is_repeated_after_the_window_of_its_blind_attempt
 
 #[test]
 fn a_write_without_an_id_ends_as_unknown_within_a_second() {
-    let (mut world, id, ..) = probed(plain_write(TABLE));
+    let (mut world, id, first, _) = probed(plain_write(TABLE));
+    assert_eq!(sent(next_effects(&mut world)).link, first.link, "a second probe");
     let outcome = ended(next_effects(&mut world), id);
     assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
     assert!(world.now < Instant(2 * SECOND));
@@ -51,6 +52,16 @@ fn a_node_from_which_packets_arrive_keeps_its_requests() {
         assert_eq!(Vec::from_iter(world.session.probed_links()), [first.link]);
         world.handle(Event::Heard { link: first.link });
         assert_eq!(world.next(), []);
+    }
+    assert!(ended(world.answer(&first, written()), id).is_ok());
+}
+
+#[test]
+fn a_node_that_only_acknowledges_its_probes_keeps_a_write_without_an_id() {
+    let (mut world, id, first, _) = probed(plain_write(TABLE));
+    while world.now < Instant(3 * SECOND) {
+        world.handle(Event::Heard { link: first.link });
+        assert!(matches!(sent(next_effects(&mut world)).message, ClientRequest::AskTime(_)));
     }
     assert!(ended(world.answer(&first, written()), id).is_ok());
 }
