@@ -47,8 +47,8 @@ pub fn acceptance_text(
         )
     });
     let whole = Vec::from_iter(losses.iter().filter(|it| !matches!(it.lost, Lost::Keys { .. })));
-    let short = shortages(record, |replica, vnode, placement| {
-        !whole.iter().any(|it| it.covers(vnode, placement) && it.gives_up(replica))
+    let short = shortages(record, |replica, vnode, table| {
+        !whole.iter().any(|it| it.covers(vnode, table.placement()) && it.takes_from(replica, table))
     });
     if !short.is_empty() {
         let tables = tables_text(short.into_iter().map(|it| it.table).collect());
@@ -64,9 +64,7 @@ pub fn acceptance_text(
     }
     // Dead members lose their seats later, and that leaves the gaps.
     let is_moved = |table: &Table| {
-        losses
-            .iter()
-            .any(|it| it.lost == Lost::Seats && it.concerns(table) && it.has_majority(record))
+        losses.iter().any(|it| it.lost == Lost::Seats && it.interrupts(table, record))
     };
     let is_interrupted = |table: &&Table| {
         after
@@ -118,7 +116,8 @@ mod tests {
             (record.tables[0].clone(), TrackingChange::EnableFeed(Default::default()));
         record.change_tracking(table.id, &[feed], true, WallTime(1)).expect("it is valid");
         let text = |without: &[NodeId]| {
-            let (node, lost) = (NodeId(1), Lost::Copy { incarnation: 1, era: 1 });
+            let (node, lost) =
+                (NodeId(1), Lost::Copy { incarnation: 1, era: 1, is_unsynced: false });
             let (without, vnodes) = (without.to_vec(), vec![VnodeIndex(1)]);
             let loss = Loss { node, lost, placement: table.placement(), without, vnodes };
             acceptance_text(&record, node, &[loss]).expect("it is valid")

@@ -24,15 +24,14 @@ pub struct Shortage {
 
 /// Returns the tables that may lack acknowledged writes.
 ///
-/// `is_available` says whether a node's replica of a virtual node is available, for the tables with the given
-/// placement. A write that was acknowledged at the table's level W is still there unless the missing replicas are
+/// `is_available` says whether a node's replica of a virtual node is available, for the given
+/// table. A write that was acknowledged at the table's level W is still there unless the missing replicas are
 /// enough for this level: then they may be the only ones that have it. In a sloppy table, fallbacks may have taken the
 /// write instead, so every member is needed. A bucket with a code also needs k seats without a mark.
 pub fn shortages(
     record: &ClusterRecord,
-    is_available: impl Fn(NodeId, VnodeIndex, Placement) -> bool,
+    is_available: impl Fn(NodeId, VnodeIndex, &Table) -> bool,
 ) -> Vec<Shortage> {
-    let is_available = |node, vnode, table: &Table| is_available(node, vnode, table.placement());
     shortages_among((record, &[record]), record.visible_tables(), |_, _, _| true, is_available)
 }
 

@@ -281,7 +281,8 @@ fn report(
     allow_missing: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let short = shortages(record, |node, vnode, placement| {
+    let short = shortages(record, |node, vnode, table| {
+        let placement = table.placement();
         let replica = (vnode, placement.to_byte());
         results.gaps.get(&node).is_some_and(|gaps| !gaps.replicas.contains(&replica))
     });

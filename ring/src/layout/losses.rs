@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Rejected;
 use super::draft::Draft;
-use crate::{ClusterRecord, Gap, NodeId, Placement, Table, TableId, Token, VnodeIndex};
+use crate::{
+    ClusterRecord, ConflictPolicy, Gap, NodeId, Placement, Table, TableId, Token, VnodeIndex,
+};
 
 /// Data of some virtual nodes that cannot be repaired without certain replicas.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +36,8 @@ pub enum Lost {
         incarnation: u64,
         /// The latest era in which its store has distrusted one of the virtual nodes. Any further loss begins a later one.
         era: u32,
+        /// Whether it has only lost what was not synced when the power failed.
+        is_unsynced: bool,
     },
     /// The copies of dead owners. Their seats move without them, to any member.
     Seats,
@@ -71,15 +75,24 @@ impl Loss {
         self.without.contains(&replica) || (replica == self.node && self.lost != Lost::Seats)
     }
 
-    /// Whether a write that a majority has acknowledged may be lost. Otherwise only writes at lower levels are at risk.
-    pub fn has_majority(&self, record: &ClusterRecord) -> bool {
+    /// Whether a replica's writes to a table are given up. Those to `register` tables are synced, so they outlast a power failure.
+    pub fn takes_from(&self, replica: NodeId, table: &Table) -> bool {
+        let is_synced = replica == self.node
+            && matches!(self.lost, Lost::Copy { is_unsynced: true, .. })
+            && table.options.policy == ConflictPolicy::Register;
+        self.gives_up(replica) && !is_synced
+    }
+
+    /// Whether a table may lose a write that a majority has acknowledged. Otherwise at most writes at lower levels are at risk.
+    pub fn interrupts(&self, table: &Table, record: &ClusterRecord) -> bool {
+        let has_majority = |vnode: &VnodeIndex| {
+            let replicas = record.primaries(*vnode, self.placement);
+            2 * replicas.filter(|it| self.takes_from(*it, table)).count()
+                > record.replica_count(*vnode, self.placement)
+        };
         // The report of damaged keys does not say at which other replicas they are damaged too.
-        matches!(self.lost, Lost::Keys { .. })
-            || self.vnodes.iter().any(|vnode| {
-                let replicas = record.primaries(*vnode, self.placement);
-                2 * replicas.filter(|it| self.gives_up(*it)).count()
-                    > record.replica_count(*vnode, self.placement)
-            })
+        self.concerns(table)
+            && (matches!(self.lost, Lost::Keys { .. }) || self.vnodes.iter().any(has_majority))
     }
 
     /// Whether the lists are in order, and name only virtual nodes of the record.
@@ -116,7 +129,7 @@ impl ClusterRecord {
 
     /// Whether an accepted loss may still take writes from a table. Meanwhile none of its feeds and indexes may begin.
     pub fn is_losing(&self, table: &Table) -> bool {
-        self.layout().losses.iter().any(|it| it.concerns(table) && it.has_majority(self))
+        self.layout().losses.iter().any(|it| it.interrupts(table, self))
     }
 }
 
@@ -145,10 +158,9 @@ impl Draft {
         if new.is_empty() {
             return Err(Rejected::NothingToDo);
         }
-        let grave = Vec::from_iter(new.into_iter().filter(|it| it.has_majority(before)));
-        self.record.interrupt_tables(|table| grave.iter().any(|it| it.concerns(table)));
+        self.record.interrupt_tables(|table| new.iter().any(|it| it.interrupts(table, before)));
         // Seats are lost only when they have moved, and blocks take the member's copy with them.
-        for loss in grave {
+        for loss in new {
             let (epoch, count) = (self.record.epoch, self.record.vnodes);
             let gap = match &loss.lost {
                 Lost::Copy { .. } => Gap::new(epoch, count, &loss.vnodes, &[]),
@@ -158,7 +170,7 @@ impl Draft {
             self.record
                 .tables
                 .iter_mut()
-                .filter(|it| loss.concerns(it))
+                .filter(|it| loss.interrupts(it, before))
                 .for_each(|it| it.add_gap(gap.clone()));
         }
         self.record.upgrade();

@@ -217,7 +217,7 @@ fn a_loss_lets_the_feed_and_the_indexes_begin_anew_once_it_has_had_its_effect() 
     assert_eq!(recovered.tracking(), before.tracking(), "a minority has no writes of its own");
     let loss = |without: &[NodeId]| Loss {
         node: NodeId(1),
-        lost: Lost::Copy { incarnation: 1, era: 1 },
+        lost: Lost::Copy { incarnation: 1, era: 1, is_unsynced: false },
         placement: before.0.tables[0].placement(),
         without: without.to_vec(),
         vnodes: before.0.vnodes.all().collect(),
@@ -252,13 +252,34 @@ fn a_loss_lets_the_feed_and_the_indexes_begin_anew_once_it_has_had_its_effect() 
 }
 
 #[test]
+fn a_power_failure_takes_no_write_from_a_register_table() {
+    use crate::layout::{Change, Loss, Lost, apply};
+    for (policy, is_spared) in [(ConflictPolicy::Register, true), (ConflictPolicy::Latest, false)] {
+        let mut before = History::active(&[feed()]);
+        before.0.tables[0].options.policy = policy;
+        let loss = Loss {
+            node: NodeId(1),
+            lost: Lost::Copy { incarnation: 1, era: 1, is_unsynced: true },
+            placement: before.0.tables[0].placement(),
+            without: vec![NodeId(2)],
+            vnodes: before.0.vnodes.all().collect(),
+        };
+        assert_eq!(loss.interrupts(&before.0.tables[0], &before.0), !is_spared);
+        if is_spared {
+            let after = apply(&before.0, &Change::AcceptLoss(vec![loss])).expect("valid");
+            assert_eq!(after.tables, before.0.tables);
+        }
+    }
+}
+
+#[test]
 fn a_history_outlasts_a_loss_with_other_numbers_but_not_the_discard_of_its_events() {
     use crate::layout::{Change, Loss, Lost, apply};
     let mut it =
         History::active(&[TrackingChange::EnableHistory { period_ms: 3_600_000, lanes: None }]);
     let history = |it: &History| it.tracking().history.clone().expect("it is on");
     let (before, placement) = (history(&it), it.0.tables[0].placement());
-    let lost = Lost::Copy { incarnation: 1, era: 1 };
+    let lost = Lost::Copy { incarnation: 1, era: 1, is_unsynced: false };
     let (without, vnodes) = (vec![NodeId(2)], it.0.vnodes.all().collect());
     let loss = Loss { node: NodeId(1), lost, placement, without, vnodes };
     it.0 = apply(&it.0, &Change::AcceptLoss(vec![loss])).expect("valid");

@@ -49,7 +49,8 @@ impl Losses {
 
     /// Names the tables that may lose writes without these replicas of a node, and the members that could still have the writes.
     fn risk(&self, node: NodeId, is_given_up: impl Fn(VnodeIndex, Placement) -> bool) -> String {
-        let found = shortages(&self.record, |replica, vnode, placement| {
+        let found = shortages(&self.record, |replica, vnode, table| {
+            let placement = table.placement();
             !is_given_up(vnode, placement)
                 || (replica != node && self.counts(replica, vnode, placement))
         });

@@ -36,7 +36,8 @@ impl NodeCore {
                 Goal::Refill(loss) | Goal::Resync(loss) => {
                     is_repairing |=
                         matches!(rule.next(it, goal), Next::Pull(_)) || rule.is_outdated(it);
-                    Lost::Copy { incarnation: loss.incarnation, era: loss.era }
+                    let is_unsynced = matches!(goal, Goal::Resync(_));
+                    Lost::Copy { incarnation: loss.incarnation, era: loss.era, is_unsynced }
                 }
                 Goal::DropBlock(_) => Lost::Blocks,
                 Goal::TakeSeat(_) | Goal::Shrink(_) | Goal::HandOver(_) => Lost::Seats,

@@ -352,6 +352,6 @@ impl<'a> Rule<'a> {
 impl OwnLoss {
     /// Whether an operator who has accepted `lost` knew of this loss.
     pub(crate) fn is_covered_by(self, lost: &Lost) -> bool {
-        matches!(*lost, Lost::Copy { incarnation, era } if incarnation == self.incarnation && era >= self.era)
+        matches!(*lost, Lost::Copy { incarnation, era, .. } if incarnation == self.incarnation && era >= self.era)
     }
 }

@@ -210,7 +210,7 @@ impl Run {
         let lost = match goal {
             Goal::TakeSeat(_) => Lost::Seats,
             Goal::DropBlock(_) => Lost::Blocks,
-            _ => Lost::Copy { incarnation: LOSS.incarnation, era: LOSS.era },
+            _ => Lost::Copy { incarnation: LOSS.incarnation, era: LOSS.era, is_unsynced: false },
         };
         let placement = self.record.tables[0].placement();
         let loss = Loss { node: self.own, lost, placement, without, vnodes: vec![VNODE] };

@@ -209,7 +209,7 @@ fn a_table_without_other_replicas_does_not_delay_the_trust_in_other_tables() {
     let OwnLoss { incarnation, era } = own.expect("it is distrusted");
     let loss = Loss {
         node: OWN,
-        lost: Lost::Copy { incarnation, era },
+        lost: Lost::Copy { incarnation, era, is_unsynced: false },
         placement: Placement::new(1),
         without: Vec::new(),
         vnodes: vec![vnode],
@@ -340,7 +340,8 @@ fn after_a_power_failure_all_reachable_replicas_must_be_merged() {
 fn an_accepted_loss_covers_its_virtual_nodes_and_no_later_loss() {
     let (mut record, vnode) = (with_layout(record(1, &[(1, Level::One)])), VnodeIndex(2));
     for (incarnation, era, is_due) in [(0, 1, true), (0, 0, false), (7, 1, false)] {
-        let (lost, placement) = (Lost::Copy { incarnation, era }, Placement::new(1));
+        let (lost, placement) =
+            (Lost::Copy { incarnation, era, is_unsynced: false }, Placement::new(1));
         record.layout_mut().losses =
             vec![Loss { node: OWN, lost, placement, without: Vec::new(), vnodes: vec![vnode] }];
         assert_eq!(due(&mut refill(), &record), Vec::from_iter(is_due.then_some(vnode)));
