@@ -197,6 +197,20 @@ fn a_node_sends_its_clients_away_only_while_most_echoes_are_late_together() {
 }
 
 #[test]
+fn a_node_with_a_slow_processor_sends_its_clients_away() {
+    let (mut world, mut callers) = busy_world(1);
+    let table = world.table("own", options(ConflictPolicy::Latest));
+    world.slow_down_processor(node(3), 30_000);
+    callers.run_ms(&mut world, 2_000);
+    let request = world.send_put(node(3), table, put("k", "v"));
+    callers.run_ms(&mut world, 4_000);
+    let answer = world.answer(request);
+    let is_sent_away =
+        matches!(&answer, Some(ClientResponse::Failure(it)) if it.code == FailureCode::NotServing);
+    assert!(is_sent_away, "{answer:?}");
+}
+
+#[test]
 fn a_node_that_lags_saves_only_the_newest_of_the_records_that_wait() {
     let (mut world, _) = World::with_table(1, 3, options(ConflictPolicy::Latest));
     world.machine_mut(node(3)).layout.batch_requests_max = 1;
