@@ -116,8 +116,9 @@ pub(crate) struct Pending {
     /// Whether a node has refused the operation because it cannot serve it yet: the node has just started, has not
     /// received a new table yet, or needs a later beginning of the change.
     pub(crate) is_early: bool,
-    /// Number of attempts that were refused for a quota. They count only for a limit of attempts that the caller has set.
-    pub(crate) throttled_attempts: u32,
+    /// Number of attempts that were refused for a quota, or for a table that another has replaced. They count only for a limit
+    /// of attempts that the caller has set.
+    pub(crate) spared_attempts: u32,
     /// By how much waits for a table's rate have moved the deadline.
     pub(crate) paced_us: u64,
     /// Whether an answer contained a value that does not match its checksum.
@@ -158,7 +159,7 @@ impl Pending {
             required: 0,
             failure: None,
             is_early: false,
-            throttled_attempts: 0,
+            spared_attempts: 0,
             paced_us: 0,
             damaged: false,
             stages: Vec::new(),
@@ -222,14 +223,14 @@ impl Pending {
         let is_patient = self.is_repeatable_write() || self.is_early;
         let usual = if is_patient { PATIENT_ATTEMPTS_MAX } else { ATTEMPTS_MAX };
         self.trail.attempts
-            < self.operation.retry.attempts_max.unwrap_or(usual + self.throttled_attempts)
+            < self.operation.retry.attempts_max.unwrap_or(usual + self.spared_attempts)
     }
 
     /// Whether another attempt may be sent without a pause. Even idempotent writes get only [`ATTEMPTS_MAX`] of
     /// these.
     pub(crate) fn may_retry_now(&self) -> bool {
         self.trail.attempts
-            < self.operation.retry.attempts_max.unwrap_or(ATTEMPTS_MAX + self.throttled_attempts)
+            < self.operation.retry.attempts_max.unwrap_or(ATTEMPTS_MAX + self.spared_attempts)
     }
 
     /// Whether the next attempt does not wait for room at an overloaded node: a hedge, whose first node may never answer, or the repetition

@@ -78,6 +78,9 @@ impl Session {
         // Whatever a write has done in a dropped table is gone, so the table that has the name now gets the write.
         let may_follow = failure.code == FailureCode::UnknownTable
             && pending.operation.request.follows.is_some();
+        // That table gets an attempt, however many the former one has used up.
+        let is_news = pending.failure.as_ref().is_none_or(|it| it.code != failure.code);
+        pending.spared_attempts += u32::from(may_follow && is_news);
         let again = if in_doubt && !is_change {
             pending.operation.request.is_repeatable() || may_follow
         } else {

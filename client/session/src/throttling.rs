@@ -76,7 +76,7 @@ impl Session {
         }
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         let refusal = pending.failure.as_deref().expect("a node has refused").clone();
-        pending.throttled_attempts += 1;
+        pending.spared_attempts += 1;
         if refusal.exceeded() != Some(Exceeded::Rate) || !pending.may_retry_later() {
             return self.stop_retrying(id, effects);
         }

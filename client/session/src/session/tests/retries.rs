@@ -173,3 +173,20 @@ fn a_large_write_is_not_hedged_while_its_node_answers_others() {
     assert_ne!(sent(world.next()).link, first.link);
     assert_eq!(world.now, answered_at.plus_us(SECOND));
 }
+
+#[test]
+fn a_request_follows_its_name_also_after_its_last_attempt() {
+    let mut world = World::connected(3);
+    let table = record(1, 3).tables[0].clone();
+    let (id, mut attempt) = world.send(get().following(Some(table.into())));
+    let is_get = |it: &Effect| matches!(it, Effect::Send { message: ClientRequest::Get(_), .. });
+    for code in [FailureCode::Unavailable; 5].into_iter().chain([FailureCode::UnknownTable]) {
+        let mut effects = world.answer(&attempt, failure(code, false));
+        while !effects.iter().any(is_get) {
+            assert_eq!(world.session.in_flight(), 1, "{effects:?}");
+            effects = world.next();
+        }
+        attempt = sent(effects.into_iter().filter(is_get).collect());
+    }
+    assert!(ended(world.answer(&attempt, got(b"v", false)), id).is_ok());
+}
