@@ -246,7 +246,14 @@ impl Session {
             self.set_operation_timer(id, deadline);
             return;
         }
-        let error = if let Some(failure) = pending.failure.take() {
+        let error = if let Some(mut failure) = pending.failure.take() {
+            // The node speaks of one table. Only a newer record tells whether another one has taken over its name.
+            if failure.code == FailureCode::UnknownTable
+                && pending.operation.request.follows.is_some()
+            {
+                failure.code = FailureCode::WrongConfiguration;
+                failure.message = "the table has just been replaced or dropped: try again".into();
+            }
             OperationError::Refused { failure: *failure, trail: pending.trail.clone() }
         } else if pending.damaged {
             OperationError::Damaged { trail: pending.trail.clone() }

@@ -190,3 +190,23 @@ fn a_request_follows_its_name_also_after_its_last_attempt() {
     }
     assert!(ended(world.answer(&attempt, got(b"v", false)), id).is_ok());
 }
+
+#[test]
+fn a_request_that_cannot_follow_its_name_any_more_says_to_try_again() {
+    for request in [get(), put(false)] {
+        for is_late in [false, true] {
+            let mut world = World::connected(3);
+            let attempts_max = if is_late { None } else { Some(1) };
+            world.retry = Retry { attempts_max, hedge_after_us: Some(9 * SECOND), ..world.retry };
+            let table = record(1, 3).tables[0].clone();
+            let (id, attempt) = world.send(request.clone().following(Some(table.into())));
+            if is_late {
+                world.now = world.now.plus_us(6 * SECOND - 1);
+            }
+            let mut effects = world.answer(&attempt, failure(FailureCode::UnknownTable, false));
+            effects.retain(|it| !matches!(it, Effect::Send { .. }));
+            let class = ended(effects, id).unwrap_err().class();
+            assert!(class.is_transient() && !class.is_unknown, "{class:?}");
+        }
+    }
+}
