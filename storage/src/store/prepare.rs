@@ -221,6 +221,9 @@ impl Writer {
             {
                 Err(MutationOutcome::Refused("the key is intact"))
             }
+            Change::DropDamaged if *policy != ConflictPolicy::Register => {
+                self.intact_pairs(key, &held.set).map(NewState::of)
+            }
             Change::Drop | Change::DropDamaged => Ok(NewState::of(SiblingSet::default())),
             Change::KeepValues | Change::DropValue(_) | Change::Relabel => {
                 unreachable!("they change no set")
@@ -229,6 +232,22 @@ impl Writer {
                 Ok(NewState::of(held.set.clone().without_collectible(floor).packed(floor)))
             }
         }
+    }
+
+    /// The set without the pairs whose values are lost. It still claims their dots, so the other replicas drop them too.
+    fn intact_pairs(
+        &self,
+        key: &StoredKey,
+        set: &SiblingSet,
+    ) -> Result<SiblingSet, MutationOutcome> {
+        let mut intact = Vec::new();
+        for version in set.versions() {
+            if !version.is_out_of_line() || self.intact_value(key, version)?.is_some() {
+                intact.push(version.clone());
+            }
+        }
+        let left = SiblingSet::new(set.vector().clone(), intact);
+        Ok(left.filter(|it| !it.versions().is_empty()).unwrap_or_default())
     }
 
     /// Whether the set's out-of-line values, of the dots that `of` selects, are stored and intact after all mutations

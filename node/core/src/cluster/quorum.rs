@@ -323,9 +323,9 @@ impl Tally {
         self.quorum.count = self.quorum.count.min(least.max(more));
     }
 
-    /// Notes that a replica has refused, and requires one answer less.
+    /// Notes that a replica does not count, and requires one answer less.
     pub fn do_without(&mut self, node: NodeId) {
-        self.refuse(node);
+        self.lose(node);
         self.quorum.count = self.quorum.count.saturating_sub(1);
     }
 

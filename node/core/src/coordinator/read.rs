@@ -389,17 +389,18 @@ impl ReadOperation {
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) -> Progress {
+        let is_fetched = matches!(self.phase, Phase::Fetching { from } if from == Some(node));
         // A learner without data counts in the new list, because its answer shows that it follows this configuration.
         // The data comes from the old list, which needs its own quorum.
         if *refusal == Refusal::Learning && self.tally.learn(node) {
-            return match self.phase {
-                Phase::Fetching { from } if from == Some(node) => self.evaluate(turn, floors),
-                _ => self.conclude(turn, floors),
+            return match is_fetched {
+                true => self.evaluate(turn, floors),
+                false => self.conclude(turn, floors),
             };
         }
         if *refusal == Refusal::Unreadable
             && self.is_rebuild()
-            && self.tally.is_waiting(node)
+            && (self.tally.is_waiting(node) || is_fetched)
             && turn.cluster.may_salvage(&self.stored_key)
         {
             return self.rebuild_without(node, turn, floors);
@@ -415,7 +416,7 @@ impl ReadOperation {
         self.trouble = Some(describe_refusal(node, refusal));
         match self.phase {
             Phase::Collecting => self.ask_instead(turn),
-            Phase::Fetching { from } if from == Some(node) => return self.evaluate(turn, floors),
+            Phase::Fetching { .. } if is_fetched => return self.evaluate(turn, floors),
             Phase::Fetching { .. } | Phase::WritingBack { .. } | Phase::Answered { .. } => {}
         }
         self.conclude(turn, floors)

@@ -230,7 +230,7 @@ impl Scrub {
         if let Some((key, table)) = lost.first() {
             problems.push(format!(
                 "{} keys have lost data that the other replicas cannot rebuild, such as one of table {} in vnode {}: no snapshot or backup is \
-                 complete until they are written again, deleted, or given up with `quoit repair accept-loss --node {} --all`",
+                 complete until they are given up with `quoit repair accept-loss --node {} --all`",
                 lost.len(),
                 table.name,
                 cluster.consensus.current().map_or(0, |it| it.vnodes.vnode_of(key.token()).0),

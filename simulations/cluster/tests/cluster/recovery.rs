@@ -261,6 +261,60 @@ fn a_key_with_one_intact_copy_is_rebuilt_at_any_time_after_its_loss_was_accepted
     }
 }
 
+/// Lets all nodes find the damage of the key, and then accepts each loss that a node reports, until none is left.
+fn give_up_damage(world: &mut World, table: TableId) {
+    world.ids().into_iter().for_each(|id| drop(world.get(id, table, "k")));
+    world.run_ms(10_000);
+    let mut accepted = 0;
+    for _ in 0..20 {
+        for id in world.ids() {
+            if world.status(id).problems.concat().contains("accept-loss") {
+                world.accept_loss(id);
+                accepted += 1;
+            }
+            world.run_ms(1_000);
+        }
+    }
+    assert!(accepted > 0);
+    for id in world.ids() {
+        assert_eq!(world.status(id).scrub.waiting, 0, "{id}");
+        assert_eq!(world.record(id).layout().losses, []);
+    }
+}
+
+/// A cluster in which each node is a replica of the key `k`, which has a value that is stored out of line.
+fn with_long_value(policy: ConflictPolicy, replication: u8) -> (World, TableId) {
+    let world = World::with(1, replication.into(), |config| {
+        repair_often(config);
+        config.scrub_period_ms = 5_000;
+    });
+    let (mut world, table) = world.and_table(TableOptions { replication, ..options(policy) });
+    world.put(node(1), table, put("k", &"long ".repeat(20_000))).expect("all are up");
+    world.run_ms(1_000);
+    (world, table)
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn a_value_that_all_replicas_have_lost_is_given_up_without_its_intact_siblings() {
+    for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {
+        for replicas in [1, 3] {
+            println!("{policy} with {replicas} replicas");
+            let (mut world, table) = with_long_value(policy, replicas);
+            world.ids().into_iter().for_each(|id| world.damage_value(id, table, "k"));
+            let kept = Vec::from_iter((policy == ConflictPolicy::Siblings).then_some("later"));
+            for value in &kept {
+                world.put(node(1), table, put("k", value)).expect("it needs no other value");
+            }
+            // Its write may be under way to other replicas until then.
+            world.run_ms(200_000);
+            give_up_damage(&mut world, table);
+            assert_eq!(world.read(node(1), table, "k"), kept);
+            world.end();
+        }
+    }
+}
+
 #[test]
 fn a_key_without_an_intact_copy_is_absent_only_after_its_loss_was_accepted() {
     for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {

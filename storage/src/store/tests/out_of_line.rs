@@ -154,6 +154,22 @@ fn a_rebuild_forgets_an_old_write_whose_value_no_replica_has() {
     }
 }
 
+#[test]
+fn an_accepted_loss_takes_only_the_damaged_sibling_and_still_claims_its_dot() {
+    let (key, mut rig) = (siblings_key(), rig());
+    for writer in [1, 2] {
+        rig.apply(write_long(&key, VersionVector::default(), writer, writer));
+    }
+    rig.flush();
+    let lost = long(&key, 1, 1).0.dot;
+    rig.tables.damage(key.value_key(lost).bytes());
+    rig.apply(mutation(&key, Change::DropDamaged));
+    check_whole(&rig, &key, &[(2, 2)]);
+    assert!(
+        matches!(rig.reader.read(&key), Found::Set(set) if codec::decode(&set).unwrap().vector().has_seen(lost))
+    );
+}
+
 /// The lost write has replaced a value here, but not on the other replicas. That value comes before the set of the rebuild.
 #[test]
 fn a_rebuild_in_several_messages_brings_back_what_a_lost_write_had_replaced() {

@@ -7,6 +7,7 @@ use quoit_storage::codec;
 
 use super::{Phase, ReadOperation};
 use crate::messages::operation::Progress;
+use crate::repair::scrub::damaged::drop_damaged;
 use crate::shard::raised_floors::RaisedFloors;
 use crate::turn::Turn;
 
@@ -99,21 +100,27 @@ impl ReadOperation {
         }
     }
 
-    /// Goes on without a replica that has lost the key too, because an operator has accepted that.
+    /// Goes on without a replica that has lost the key or one of its values too, because an operator has accepted that.
     pub(super) fn rebuild_without(
         &mut self,
         node: NodeId,
         turn: &mut Turn<'_>,
         floors: &RaisedFloors,
     ) -> Progress {
+        if self.tally.has_counted(node) {
+            self.answers.retain(|(other, _)| *other != node);
+            self.phase = Phase::Collecting;
+        }
         self.tally.do_without(node);
         self.rebuild_required = self.rebuild_required.saturating_sub(1);
         if self.rebuild_required > 0 {
             return self.conclude(turn, floors);
         }
-        // No copy is intact. What the damaged replica has left of the key counts from now on.
-        self.phase = Phase::Answered { merged: Bytes::new() };
-        self.continue_repairs(turn)
+        // No copy is intact. Each damaged replica finds that out for itself.
+        if self.to_rebuild.contains(&turn.own()) {
+            drop_damaged(self.stored_key.clone(), turn);
+        }
+        Progress::Done
     }
 
     /// Requests rebuilds for replicas that could not be rebuilt because too few others were read: this node then reads

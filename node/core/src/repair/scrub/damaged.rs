@@ -228,15 +228,24 @@ impl DamagedKeys {
     }
 }
 
-/// Has a damaged key rebuilt. If no other replica lives and its loss is accepted, deletes it. The store keeps a key that is intact again.
+/// Has a damaged key rebuilt. If no other replica lives and its loss is accepted, gives up what is damaged.
 fn rebuild_or_drop(key: StoredKey, turn: &mut Turn<'_>) {
     let cluster = turn.cluster;
-    let is_last = |table: &&Table| {
+    let is_last = |table: &Table| {
         cluster.consensus.current().is_some_and(|it| it.may_salvage(table, key.token()))
             && living_others(&key, table, cluster).is_empty()
     };
-    let Some(table) = cluster.table(key.table()).filter(is_last) else {
-        return request_rebuild(key, turn.own(), turn);
+    match cluster.table(key.table()).is_some_and(is_last) {
+        true => drop_damaged(key, turn),
+        false => request_rebuild(key, turn.own(), turn),
+    }
+}
+
+/// Has this replica give up what it has lost of a key. What is left of the key counts from then on.
+pub(crate) fn drop_damaged(key: StoredKey, turn: &mut Turn<'_>) {
+    // The next check of the key asks again.
+    let Some(table) = turn.cluster.table(key.table()).filter(|_| !turn.is_storage_full()) else {
+        return;
     };
     let (placement, policy) = (table.placement(), table.options.policy);
     let drop = Mutation { key, placement, policy, change: Change::DropDamaged, values: Vec::new() };
