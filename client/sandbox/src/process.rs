@@ -18,6 +18,11 @@ impl Process {
         Self(command.stdin(Stdio::piped()).spawn().expect("the program starts"))
     }
 
+    /// The system's number of the process.
+    pub fn id(&self) -> u32 {
+        self.0.id()
+    }
+
     /// Whether the process has ended.
     pub fn has_ended(&mut self) -> bool {
         self.0.try_wait().expect("the process is a child").is_some()

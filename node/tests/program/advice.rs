@@ -1,5 +1,8 @@
-//! Follows the advice of `quoit status` word for word, until no problem is left.
+//! Follows the advice of `quoit status` word for word, until no problem is left. Faults that a test cannot give to a real host are in
+//! `simulations/cluster/tests/cluster/advice.rs`.
 
+mod disks;
+mod hosts;
 mod placement;
 mod settings;
 

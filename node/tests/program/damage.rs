@@ -11,7 +11,7 @@ use crate::cluster;
 use crate::directories::add_directories;
 
 /// Writes two values that go to a blob file: `a` and `b`, each of which repeats its key.
-fn write_large(up: &Up, table: &str) {
+pub(super) fn write_large(up: &Up, table: &str) {
     let table = up.client().table(table).expect("there");
     for key in ["a", "b"] {
         table.put(key, key.repeat(600_000), &Context::none()).expect("it is available");
@@ -22,7 +22,7 @@ fn write_large(up: &Up, table: &str) {
 }
 
 /// In each file of a node, flips a bit at the offset that `find` returns for its bytes.
-fn spoil(up: &Up, node: &str, find: impl Fn(&[u8]) -> Option<usize>) {
+pub(super) fn spoil(up: &Up, node: &str, find: impl Fn(&[u8]) -> Option<usize>) {
     let files = fs::read_dir(up.directory.join(node).join("data/tables/tables")).expect("there");
     let spoil = |path: PathBuf| {
         let file = fs::OpenOptions::new().write(true).open(&path).ok()?;
@@ -32,7 +32,7 @@ fn spoil(up: &Up, node: &str, find: impl Fn(&[u8]) -> Option<usize>) {
     assert!(files.flatten().filter_map(|file| spoil(file.path())).count() > 0);
 }
 
-fn value_of(key: u8) -> impl Fn(&[u8]) -> Option<usize> {
+pub(super) fn value_of(key: u8) -> impl Fn(&[u8]) -> Option<usize> {
     move |bytes| bytes.windows(64).position(|it| it == [key; 64])
 }
 

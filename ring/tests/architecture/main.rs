@@ -193,6 +193,8 @@ const ARROWS: [(&str, &str, &[&str]); 35] = [
         "quoit-simulated-cluster",
         "simulations/cluster",
         &[
+            // For the tests that follow the advice of `quoit status`.
+            "quoit-admin",
             "quoit-ring",
             "quoit-storage",
             "quoit-items",

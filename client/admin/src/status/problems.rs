@@ -207,8 +207,8 @@ impl ClusterView {
                     count_of(reads, "read")
                 );
                 Problem::of_nodes(nodes, what).remedied(format!(
-                    "other replicas answered instead; unless the data directory was lost or replaced, run \
-                     `{quoit} scrub status`, and check the {disk} of {ids}",
+                    "unless the data directory was lost or replaced, run `{quoit} scrub status`, and check \
+                     the {disk} of {ids}; a restart ends this report",
                     quoit = command::client()
                 ))
             }

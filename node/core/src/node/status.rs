@@ -42,8 +42,8 @@ impl NodeCore {
         self.observer.notices.shared_ids.iter().map(|(node, addresses)| {
             let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
             format!(
-                "several running nodes have the id {node} ({}): stop all but the right one, and give each \
-                 other node an id of its own (`quoit join`)",
+                "several running nodes have the id {node} ({}): stop all but the right one; a new node \
+                 needs a name of its own",
                 addresses.join(", ")
             )
         })

@@ -345,6 +345,11 @@ mod tests {
         worker.stop();
         let worker = start_fallback(directory.path());
         wait_until("the loss is reported", || worker.findings().lost_stand_ins().is_some());
+        let advice = worker.findings().lost_stand_ins().unwrap();
+        let (_, file) =
+            advice.trim_end_matches(" to end this report").split_once("delete ").unwrap();
+        std::fs::remove_file(file).unwrap();
+        wait_until("the report ends", || worker.findings().lost_stand_ins().is_none());
         worker.stop();
     }
 

@@ -6,6 +6,7 @@ use quoit_ring::layout::{Change, Mark, Marks, Plan, PlannedMove, Staged, apply};
 use quoit_ring::{Code, Companion, ConflictPolicy, NodeId, TableId};
 use quoit_storage::store::Durability;
 
+use crate::advice::{problems, until_well};
 use crate::closings::{begin, finish, often};
 use crate::removals::{accept_losses, begin_joining};
 use crate::world::{World, node, options, put};
@@ -68,8 +69,10 @@ fn a_wiped_member_counts_as_refilling_until_its_latest_marks_are_cleared() {
     world.restart(owner, true);
     world.run_ms(5_000);
     assert_eq!(world.status(owner).recovering_vnodes, 8);
+    assert!(problems(&mut world).contains("rebuilding fragments in 8/8 vnodes"));
     ask(&mut world, MembersChange::Rebuilt(later));
     assert_eq!(world.status(owner).recovering_vnodes, 0);
+    until_well(&mut world);
     world.end();
 }
 

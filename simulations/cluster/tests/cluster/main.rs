@@ -3,6 +3,7 @@
 
 #![allow(unreachable_pub, reason = "one test program: its modules are seen by nobody else")]
 
+mod advice;
 mod alterations;
 mod anti_entropy;
 mod bounds;

@@ -148,4 +148,7 @@ fn the_error_and_the_status_name_the_decision_for_which_a_key_is_held() {
     assert!(names_cause(&failure.message), "{failure:?}");
     let problems: Vec<_> = replicas.iter().flat_map(|id| bank.world.status(*id).problems).collect();
     assert!(problems.iter().any(names_cause), "{problems:?}");
+    bank.world.recover_all();
+    crate::advice::until_well(&mut bank.world);
+    bank.world.get(replicas[1], bank.table, "a").expect("the decision has a majority again");
 }

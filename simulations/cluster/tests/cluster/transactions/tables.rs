@@ -40,6 +40,7 @@ fn the_decisions_of_a_dropped_table_stay_until_their_commits_are_released() {
     bank.world.run_ms(3_000);
     assert_eq!(bank.world.read(at, other, "b"), ["1"]);
     assert!(status.problems.iter().any(|it| it.contains("of the dropped table t ")), "{status:?}");
+    crate::advice::until_well(&mut bank.world);
     bank.world.end();
 }
 
