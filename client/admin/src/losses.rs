@@ -43,7 +43,7 @@ pub fn acceptance_text(
     });
     describe(|it| matches!(it, Lost::Keys { .. }), &|tables, vnodes| {
         format!(
-            "the damaged keys of {tables} in {vnodes} get the value of an intact copy; if there is none, their damaged values are deleted"
+            "the damaged keys of {tables} in {vnodes} get the value of an intact copy, or are deleted if there is none"
         )
     });
     let whole = Vec::from_iter(losses.iter().filter(|it| !matches!(it.lost, Lost::Keys { .. })));

@@ -43,7 +43,7 @@ pub enum Lost {
     Seats,
     /// Unreadable blocks of the member's tables. It cuts them out, which is a loss of its [copy](Self::Copy).
     Blocks,
-    /// Damaged keys. They are rebuilt from the intact copies that are left. If there is none, they lose their damaged values.
+    /// Damaged keys. They are rebuilt from the intact copies that are left, or deleted if there is none.
     Keys {
         /// The table of the keys.
         table: TableId,

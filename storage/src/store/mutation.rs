@@ -55,8 +55,8 @@ pub enum Change {
     Collect,
     /// Removes the key, because its table was dropped, or is not stored here any more.
     Drop,
-    /// Removes what is damaged of a key, or the whole key of a `register` table, so that it counts again. Only for fragments, which are
-    /// rebuilt from other keys, and for accepted losses. The outcome is [`MutationOutcome::Refused`] if the key is intact.
+    /// Removes the key if it is damaged, so that it counts as absent. If only out-of-line values are damaged, their siblings stay. Only for
+    /// fragments, which are rebuilt from other keys, and for accepted losses. The outcome is [`MutationOutcome::Refused`] if the key is intact.
     DropDamaged,
     /// Gives the key the placement of the mutation as its label, and moves its pairs to the digests of this placement.
     Relabel,

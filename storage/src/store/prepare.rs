@@ -221,7 +221,8 @@ impl Writer {
             {
                 Err(MutationOutcome::Refused("the key is intact"))
             }
-            Change::DropDamaged if *policy != ConflictPolicy::Register => {
+            // A marked key may lack a write that has deleted or replaced what is left.
+            Change::DropDamaged if !held.is_marked && *policy == ConflictPolicy::Siblings => {
                 self.intact_pairs(key, &held.set).map(NewState::of)
             }
             Change::Drop | Change::DropDamaged => Ok(NewState::of(SiblingSet::default())),

@@ -400,7 +400,7 @@ impl ReadOperation {
         }
         if *refusal == Refusal::Unreadable
             && self.is_rebuild()
-            && (self.tally.is_waiting(node) || is_fetched)
+            && (self.tally.is_waiting(node) || is_fetched && self.tally.has_counted(node))
             && turn.cluster.may_salvage(&self.stored_key)
         {
             return self.rebuild_without(node, turn, floors);

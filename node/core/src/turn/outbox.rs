@@ -57,7 +57,7 @@ pub(crate) struct Pending {
     // With the storage worker.
     pub(crate) storage: StorageQueue,
     slices: Slices,
-    /// Virtual nodes whose actors must create no more dots (see [`Outbox::before_merge`]).
+    /// Virtual nodes whose actors must create no more dots (see [`Outbox::retire_actor`]).
     retired_actors: BTreeSet<VnodeIndex>,
 
     // With this node itself, until the end of the event.
@@ -154,8 +154,13 @@ impl<'a> Outbox<'a> {
         if let ReplicaRequest::Merge(merge) = message
             && merge.rebuild
         {
-            self.pending.retired_actors.insert(merge.head.vnode);
+            self.retire_actor(merge.head.vnode);
         }
+    }
+
+    /// Must be called before this node's store counts again for a key of which it may have forgotten dots.
+    pub(crate) fn retire_actor(&mut self, vnode: VnodeIndex) {
+        self.pending.retired_actors.insert(vnode);
     }
 
     /// Whether the actor of a virtual node was retired since the last call. Only for

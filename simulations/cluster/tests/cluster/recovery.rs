@@ -4,7 +4,7 @@ use quoit_protocol::members::{ChangeMembers, MembersChange};
 use quoit_protocol::{AskLosses, ClientResponse};
 use quoit_ring::{ConflictPolicy, Level, TableId, TableOptions};
 
-use crate::world::{POLICIES, Put, World, node, options, put, repair_often, values};
+use crate::world::{POLICIES, Put, World, named, node, options, put, repair_often, values};
 
 fn world(seed: u64, options: TableOptions) -> (World, TableId) {
     World::with(seed, 3, repair_often).and_table(options)
@@ -298,7 +298,7 @@ fn with_long_value(policy: ConflictPolicy, replication: u8) -> (World, TableId) 
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_value_that_all_replicas_have_lost_is_given_up_without_its_intact_siblings() {
     for policy in [ConflictPolicy::Siblings, ConflictPolicy::Latest, ConflictPolicy::Register] {
-        for replicas in [1, 3] {
+        for replicas in [1, 3, 11] {
             println!("{policy} with {replicas} replicas");
             let (mut world, table) = with_long_value(policy, replicas);
             world.ids().into_iter().for_each(|id| world.damage_value(id, table, "k"));
@@ -313,6 +313,19 @@ fn a_value_that_all_replicas_have_lost_is_given_up_without_its_intact_siblings()
             world.end();
         }
     }
+}
+
+/// A further dot of the same actor would claim the earlier ones, and so erase their values at the other replicas.
+#[test]
+fn a_replica_that_gives_up_a_key_writes_as_another_actor() {
+    let (mut world, table) = with_damage(ConflictPolicy::Siblings, &[1, 2, 3]);
+    let vnode = world.vnode_of("k");
+    let beside = (0..).map(named).find(|it| world.vnode_of(it) == vnode).expect("endless");
+    let before = world.put(node(1), table, put(beside, "w")).expect("it is intact").dot;
+    world.accept_loss(node(1));
+    world.run_ms(3_000);
+    let after = world.put(node(1), table, put(beside, "x")).expect("it is intact").dot;
+    assert_ne!(before.0, after.0);
 }
 
 #[test]

@@ -170,6 +170,17 @@ fn an_accepted_loss_takes_only_the_damaged_sibling_and_still_claims_its_dot() {
     );
 }
 
+/// The lost write may have deleted or replaced what is left.
+#[test]
+fn an_accepted_loss_leaves_nothing_of_a_key_that_lacks_a_whole_write() {
+    let (key, mut rig) = (siblings_key(), rig());
+    rig.apply(write_long(&key, VersionVector::default(), 1, 1));
+    rig.writer.mark_incomplete(key.clone(), placement(&key)).unwrap();
+    rig.writer.commit().unwrap();
+    rig.apply(mutation(&key, Change::DropDamaged));
+    assert_eq!(rig.reader.read(&key), Found::Set(Bytes::new()));
+}
+
 /// The lost write has replaced a value here, but not on the other replicas. That value comes before the set of the rebuild.
 #[test]
 fn a_rebuild_in_several_messages_brings_back_what_a_lost_write_had_replaced() {

@@ -110,6 +110,8 @@ impl ReadOperation {
         if self.tally.has_counted(node) {
             self.answers.retain(|(other, _)| *other != node);
             self.phase = Phase::Collecting;
+            // There may be more replicas than fetches.
+            self.fetches = self.fetches.saturating_sub(1);
         }
         self.tally.do_without(node);
         self.rebuild_required = self.rebuild_required.saturating_sub(1);

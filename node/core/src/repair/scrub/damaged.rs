@@ -241,12 +241,12 @@ fn rebuild_or_drop(key: StoredKey, turn: &mut Turn<'_>) {
     }
 }
 
-/// Has this replica give up what it has lost of a key. What is left of the key counts from then on.
+/// Has this replica give up a damaged key (see [`Change::DropDamaged`]).
 pub(crate) fn drop_damaged(key: StoredKey, turn: &mut Turn<'_>) {
     // The next check of the key asks again.
-    let Some(table) = turn.cluster.table(key.table()).filter(|_| !turn.is_storage_full()) else {
-        return;
-    };
+    let record = turn.cluster.consensus.current().filter(|_| !turn.is_storage_full());
+    let (Some(record), Some(table)) = (record, turn.cluster.table(key.table())) else { return };
+    turn.outbox.retire_actor(record.vnodes.vnode_of(key.token()));
     let (placement, policy) = (table.placement(), table.options.policy);
     let drop = Mutation { key, placement, policy, change: Change::DropDamaged, values: Vec::new() };
     let request = StorageRequest::ApplyMany { mutations: vec![drop], saving: Saving::Synced };
