@@ -77,7 +77,11 @@ fn start_joining(up: &Up, number: u16) -> Process {
     up.edit_config(&name, |text| {
         format!("{text}\n[http]\ndata = true\n[s3]\nlisten = \"{}\"\n", up.s3_address(index))
     });
-    let node = up.serve(&name);
+    serve_until_staged(up, number)
+}
+
+fn serve_until_staged(up: &Up, number: u16) -> Process {
+    let (node, index) = (up.serve(&format!("n{number}")), usize::from(number) - 1);
     until("the join is staged", || {
         wanted(http_get(up.http_address(index), "/readyz")?, |it| it.body.contains("waits to join"))
     });

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use quoit_sandbox::{Signal, http_get, succeeds, until, wanted};
+use quoit_sandbox::{Signal, succeeds};
 
-use super::{join, run, wait_for_problem, wait_until_well};
+use super::{join, run, serve_until_staged, wait_for_problem, wait_until_well};
 use crate::cluster;
 
 #[test]
@@ -42,10 +42,7 @@ fn the_copy_of_a_running_node_is_stopped_and_joins_under_a_name_of_its_own() {
 fn a_new_member_gets_the_sections_of_the_others() {
     let up = cluster().vnodes(16).start();
     up.add_node(4);
-    let node = up.serve("n4");
-    until("the join is staged", || {
-        wanted(http_get(up.http_address(3), "/readyz")?, |it| it.body.contains("waits to join"))
-    });
+    let node = serve_until_staged(&up, 4);
     run(&up, "apply --wait --yes");
     wait_for_problem(&up, "copy the section [http] and its files from n1");
     wait_for_problem(&up, "copy the section [s3] and its files from n1");
