@@ -163,7 +163,7 @@ impl<'a> Rule<'a> {
     /// if these distrust their own data, and together they must be a majority. Then a cluster recovers by itself after all its
     /// machines have lost power.
     fn resync(&self, it: Subject<'_>, needs: &Needs, loss: OwnLoss) -> Next {
-        // A key that is damaged at a peer can be rebuilt only once this replica counts. Such a comparison never raises the floor,
+        // A peer may be refilled, or have a damaged key rebuilt, only once this replica counts. Such comparisons never raise the floor,
         // which is safe here: all deletions below the peer's floor were durable at this replica too.
         let has = |peer| {
             let with = it.with(peer);

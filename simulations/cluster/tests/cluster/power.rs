@@ -1,10 +1,10 @@
 //! Power failures of nodes with the durability `periodic`: a replica counts only after it has got back the acknowledged
 //! writes that it has lost.
 
-use quoit_ring::{ConflictPolicy, Level, TableId};
+use quoit_ring::{ConflictPolicy, Level, TableId, TableOptions};
 use quoit_storage::store::Durability;
 
-use crate::world::{Put, World, node, options, put, repair_often};
+use crate::world::{Put, World, node, options, put, repair_often, repair_seldom, values};
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -12,7 +12,7 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 fn world(seed: u64) -> (World, TableId, TableId) {
     let (mut world, table) =
         World::with(seed, 3, repair_often).and_table(options(ConflictPolicy::Latest));
-    let one = quoit_ring::TableOptions { replication: 1, ..options(ConflictPolicy::Latest) };
+    let one = TableOptions { replication: 1, ..options(ConflictPolicy::Latest) };
     let alone = world.table("alone", one);
     for id in world.ids() {
         world.crash(id, false);
@@ -105,6 +105,38 @@ fn a_damaged_key_at_another_replica_does_not_keep_a_replica_from_counting_again(
         world.put(node(1), table, put("a", "new")).expect("all are up");
         assert_eq!(world.read(node(2), table, "a"), ["new"]);
     }
+}
+
+/// The replica with the higher floor cannot pass it on before it counts, and it cannot count before the other does.
+#[test]
+fn a_higher_floor_at_a_replica_that_is_refilled_does_not_keep_the_other_from_counting() {
+    // The only voter keeps its disk.
+    let (powerless, restored) = (node(1), node(2));
+    let with = |replication| TableOptions { replication, ..options(ConflictPolicy::Latest) };
+    let (mut world, alone) = World::with(1, 2, repair_seldom).and_table(with(1));
+    world.crash(powerless, false);
+    world.machine_mut(powerless).layout.store.durability = Durability::Periodic;
+    world.recover_all();
+    world.run_ms(60_000);
+    let key = KEYS.into_iter().find(|key| world.primaries(alone, key) == [restored]);
+    let key = key.expect("each node has some");
+    world.flush(restored);
+    let copy = world.copy(restored);
+    let table = world.table("wider", with(2));
+    world.put(restored, table, put(key, "v")).expect("both are up");
+    world.run_ms(200);
+    world.flush(powerless);
+    world.restore(restored, &copy);
+    world.recover_all();
+    world.run_until("the loss is noticed", |it| it.core(restored).recovering().1 > 0);
+    let vnode = world.vnode_of(key);
+    assert!(world.floor(powerless, vnode) < world.floor(restored, vnode));
+
+    world.restart(powerless, true);
+    world.run_ms(180_000);
+    assert_eq!(world.distrusted(powerless), 0);
+    let got = world.get_at(restored, table, key, Level::All).expect("both count");
+    assert_eq!(values(&got), ["v"]);
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub(super) enum Got {
     Part,
     /// All but the keys that are damaged at the peer.
     Undamaged,
-    /// Everything, from a peer that distrusts its data and has no higher floor.
+    /// Everything, from a peer that distrusts its data. Its floor does not matter: it cannot pass it on, and may itself wait for this node.
     Untrusted,
     /// Everything, from a peer that trusts its data.
     All,
@@ -72,8 +72,7 @@ impl Compared {
             (Pulled::Unasked, _) => &[],
             (Pulled::Part, _) => &[Got::Part],
             (Pulled::Undamaged, _) => &[Got::Undamaged],
-            (Pulled::All, false) if has_floor => &[Got::Untrusted],
-            (Pulled::All, false) => &[Got::Part],
+            (Pulled::All, false) => &[Got::Untrusted],
             (Pulled::All, true) if has_floor => &[Got::All, Got::Whole],
             (Pulled::All, true) => &[Got::All],
         };
