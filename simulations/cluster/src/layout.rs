@@ -43,6 +43,9 @@ pub struct MachineLayout {
     pub notes_runs: bool,
     /// Time from a commit until the log is synced, with periodic durability; `None` if the log is never synced then.
     pub sync_interval_us: Option<u64>,
+    /// Whether writes wait for a flush when too many memtables are closed, as in a real node. Otherwise they are refused at once, which a
+    /// real node does after a second.
+    pub waits_for_flushes: bool,
     /// Maximum number of requests in one batch of the storage thread.
     pub batch_requests_max: usize,
     /// The newest peer protocol that new connections of the node use.

@@ -4,6 +4,7 @@
 
 use quoit_core::event::{CoreTask, StorageRequest, Tag};
 use quoit_core::{Event as CoreEvent, Instant};
+use quoit_storage::engine::Pressure;
 
 use crate::events::Task;
 use crate::slow_reads::may_be_slow;
@@ -105,11 +106,16 @@ impl SimulatedCluster {
         let (now, request_us) = (machine.now(self.time_us), machine.request_us);
         let requests_max =
             if request_us > 0 { requests_max.min(WEAK_BATCH_MAX) } else { requests_max };
+        let waits_for_flushes = machine.layout.waits_for_flushes;
         let shard = &mut machine.running_mut().shards[at.shard.index()];
+        let has_flushed = waits_for_flushes
+            && shard.worker.writer.pressure() == Pressure::Halt
+            && shard.worker.maintainer.flush().is_ok();
+        let flush_us = if has_flushed { MAINTENANCE_US } else { 0 };
         shard.worker.shed(now.instant, || shard.core.expired(now));
         let writes_us = shard.worker.waiting.len().min(requests_max) as u64 * request_us;
         let prepared = shard.worker.prepare(requests_max, now.instant);
-        self.schedule_task(sync_us + writes_us, at, Task::Commit);
+        self.schedule_task(flush_us + sync_us + writes_us, at, Task::Commit);
         for (tag, answer) in prepared {
             self.handle(at, CoreEvent::Storage { tag, answer }, watcher);
         }

@@ -385,6 +385,7 @@ impl World {
                 disk.fail_reads(0);
                 tables.fail_flushes(0);
             }
+            cluster.machines[node].layout.waits_for_flushes = true;
             self.restart_poisoned(cluster, node);
             self.start(cluster, node);
         }

@@ -79,6 +79,8 @@ pub(super) fn machine(at: usize, schedule: &Schedule) -> MachineLayout {
         },
         notes_runs: is_periodic,
         sync_interval_us: is_periodic.then_some(schedule.periodic_ms * 1_000),
+        // Until the faults end.
+        waits_for_flushes: false,
         batch_requests_max: rarities.batch_requests_max as usize,
         peer_version: if rarities.has_previous_release && at == 0 {
             PEER_VERSION_MIN

@@ -11,7 +11,7 @@ use quoit_core::handshake::Genesis;
 use quoit_core::record::RECORD_FILE;
 use quoit_ring::layout::{Layout, Staged};
 use quoit_ring::{ClusterRecord, VnodeIndex};
-use quoit_simulated_cluster::{At, SimulatedCluster, Store, ids_of, node_id};
+use quoit_simulated_cluster::{At, MachineLayout, SimulatedCluster, Store, ids_of, node_id};
 use quoit_storage::disk::Disk;
 use quoit_storage::layout::StoredKey;
 use quoit_storage::small_file::SmallFile;
@@ -133,7 +133,11 @@ impl World {
         self.schedule.machines.push(self.schedule.machines[0].clone());
         self.schedule.membership.outside += 1;
         self.histories.push(History::default());
-        cluster.add_machine(layout::machine(at, &self.schedule));
+        let waits_for_flushes = self.are_faults_over();
+        cluster.add_machine(MachineLayout {
+            waits_for_flushes,
+            ..layout::machine(at, &self.schedule)
+        });
     }
 
     /// Destroys a machine.

@@ -47,6 +47,21 @@ fn status_reports_that_tables_cannot_be_flushed_until_they_can() {
     world.end();
 }
 
+#[test]
+fn writes_that_fill_memtables_faster_than_they_are_flushed_wait() {
+    let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Latest));
+    for id in world.ids() {
+        world.crash(id, false);
+        world.machine_mut(id).layout.store.memory_bytes_max = 1_000;
+    }
+    world.recover_all();
+    world.run_ms(5_000);
+    for number in 0..100 {
+        world.put(node(1), table, put(named(number), &"x".repeat(1_000))).expect("it has waited");
+    }
+    world.end();
+}
+
 /// If a batch is not committed, peers may have its dots, but this node has lost them. Writes that the core has sent
 /// to its store before it knew must not claim these dots.
 #[test]

@@ -280,6 +280,7 @@ fn machine_layout(vnodes: VnodeCount) -> MachineLayout {
         notes_runs: true,
         // With periodic durability, a power failure may take any write.
         sync_interval_us: None,
+        waits_for_flushes: true,
         batch_requests_max: usize::MAX,
         peer_version: PEER_VERSION,
     }
