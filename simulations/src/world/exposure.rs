@@ -144,6 +144,13 @@ impl World {
         self.losses.clone().into_iter().for_each(|loss| self.expose(cluster, table, loss));
     }
 
+    /// Handles that a datacenter has closed its replicas. If a single one is left, nobody can replace what is still damaged there.
+    pub(super) fn expose_to_earlier_damage(&mut self, cluster: &mut SimulatedCluster) {
+        if self.histories.iter().any(|history| history.is_damaged) {
+            self.on_loss(cluster, Loss::Machine);
+        }
+    }
+
     /// Handles that a replica counts again. After a power failure it may have stopped waiting for others.
     pub(super) fn note_trust_after_power_failure(
         &mut self,

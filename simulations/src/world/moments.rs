@@ -79,6 +79,9 @@ impl World {
             let before = self.record.replace(record);
             self.note_new_tables(cluster);
             self.note_rescaling(cluster);
+            if before.as_ref().is_some_and(|it| it.closings().next().is_some()) {
+                self.expose_to_earlier_damage(cluster);
+            }
             self.note_tracking(cluster.time_us());
             self.on_newer_record(cluster, before.as_deref());
         }
