@@ -149,7 +149,7 @@ pub(crate) async fn run(
         let setting = Setting { workload, client, tables, plan, recorder, time, seed };
         observers = Some(Observers::start(setting, &stopping).await);
     }
-    // Beside old nodes, a restore keeps no expiry and cannot replace a table. With clocks that jump, this process does not know the times of the nodes.
+    // Beside old nodes, a restore to a point in time or in place is refused. With clocks that jump, this process does not know the times of the nodes.
     let is_restored =
         options.workload == Workload::Bank && options.old_program.is_none() && !plan.moves_clocks;
     if is_restored {

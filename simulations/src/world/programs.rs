@@ -158,6 +158,10 @@ impl World {
 
     /// Lets the programs check their data.
     pub(super) fn end_programs(&mut self, cluster: &mut SimulatedCluster) {
+        if self.schedule.extras.bank.is_some() {
+            // No restore begins before that.
+            self.finish_upgrade(cluster);
+        }
         self.programs.has_recovered.send_replace(true);
         self.poll_woken(cluster);
         let left = self.repair_until_gone(cluster, ENDS_S, |world, _| {

@@ -186,8 +186,8 @@ impl World {
         }
     }
 
-    /// Accepts all losses at all running nodes, as an operator does if no other replica is left. That needs this release everywhere.
-    pub(super) fn accept_losses(&mut self, cluster: &mut SimulatedCluster) {
+    /// Upgrades the node that may still run the previous release.
+    pub(super) fn finish_upgrade(&mut self, cluster: &mut SimulatedCluster) {
         if std::mem::replace(&mut cluster.machines[0].layout.peer_version, PEER_VERSION)
             != PEER_VERSION
         {
@@ -195,6 +195,11 @@ impl World {
                 cluster.inject(quoit_simulated_cluster::Fault::Disconnect { one: 0, two }, self);
             }
         }
+    }
+
+    /// Accepts all losses at all running nodes, as an operator does if no other replica is left. That needs this release everywhere.
+    pub(super) fn accept_losses(&mut self, cluster: &mut SimulatedCluster) {
+        self.finish_upgrade(cluster);
         ask_all_nodes(cluster, &AcceptLoss { vnode: None }.into());
     }
 

@@ -66,11 +66,19 @@ impl NodeCore {
                 || not_done(FailureCode::NotServing, "this node has not heard of the table yet");
             let record =
                 self.record().filter(|it| *source < it.table_id_next).ok_or_else(unknown)?;
+            let source = record.table_by_id(*source);
             // The driver has checked only the right to create the new table.
-            if let Some(reason) =
-                record.table_by_id(*source).and_then(|it| rights.refuse_by_id(it, Need::Read))
-            {
+            if let Some(reason) = source.and_then(|it| rights.refuse_by_id(it, Need::Read)) {
                 return Err(not_done(FailureCode::Forbidden, reason));
+            }
+            // Any member may do the job. Items have their expiry in an attribute, so they keep it.
+            if let Some(node) = self.cluster.of_previous_release()
+                && source.is_some_and(|it| it.schema.is_none())
+            {
+                let reason = format!(
+                    "{node} runs an older version, which restores values without their expiry: upgrade it first, or remove it"
+                );
+                return Err(not_done(FailureCode::Invalid, reason));
             }
             // All writes of the source will follow this time.
             if let Some(problem) = self.cluster.clocks.problem.clone() {

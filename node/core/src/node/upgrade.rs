@@ -11,9 +11,14 @@ use crate::cluster::Cluster;
 use crate::messages::operation::not_done;
 
 impl Cluster {
-    /// Whether a member ran the previous release when it was last connected. This is enough for what is not stored in the record.
+    /// A member that ran the previous release when it was last connected. This is enough for what is not stored in the record.
+    pub(crate) fn of_previous_release(&self) -> Option<NodeId> {
+        self.liveness.of_previous_release().find(|node| self.is_member(*node))
+    }
+
+    /// Whether there is [such a member](Self::of_previous_release).
     pub(crate) fn has_previous_release(&self) -> bool {
-        self.liveness.of_previous_release().any(|node| self.is_member(node))
+        self.of_previous_release().is_some()
     }
 
     /// A member for which the upgrade of the record must wait. One of the previous release could follow no later record, and the release

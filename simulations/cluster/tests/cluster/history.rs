@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quoit_core::handshake::{PEER_VERSION, PEER_VERSION_MIN};
 use quoit_protocol::change::{ChangeKey, KeyAction, KeyCondition};
 use quoit_protocol::feed::lane_partition;
 use quoit_protocol::past::{PastPage, PastPart, RESTORING_CONTEXT, ReadPast};
@@ -297,6 +298,26 @@ fn a_restore_reads_only_the_batches_after_its_time_and_notices_one_that_has_expi
         panic!("it has begun")
     };
     assert!(failure.message.contains("can be restored to the times from "), "{failure:?}");
+}
+
+/// The previous release would restore values that expire as values that never do.
+#[test]
+fn no_restore_begins_while_a_member_runs_the_previous_release() {
+    let mut bank = Bank::opened(10).with_history();
+    let now = bank.mark();
+    let (name, change) = bank.restoration(now);
+    bank.world.set_peer_version(node(3), PEER_VERSION_MIN);
+    let ClientResponse::Failure(failure) = bank.world.try_change_tables(node(1), change.clone())
+    else {
+        panic!("the restore has begun")
+    };
+    assert!(failure.message.starts_with("n3 runs an older version"), "{failure:?}");
+
+    // Unlike other new features, a restore needs only majorities.
+    bank.world.set_peer_version(node(3), PEER_VERSION);
+    bank.world.crash(node(3), false);
+    bank.world.change_tables(node(1), change);
+    assert!(bank.world.record(node(1)).table(&name).is_some());
 }
 
 #[test]
