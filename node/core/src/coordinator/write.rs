@@ -461,7 +461,7 @@ impl WriteOperation {
             None => self.tally.is_waiting(turn.own()),
             Some(_) => self.tally.can_be_reached(),
         };
-        if can_succeed || self.waits_for_record(turn) {
+        if self.waits_for_record(can_succeed, turn) || can_succeed {
             Progress::Continue
         } else {
             self.give_up(turn)

@@ -132,9 +132,9 @@ fn check_passes_writes_on(world: &mut World, table: TableId) {
     assert!(matches!(world.answer(request), Some(ClientResponse::Written(_))));
 }
 
-/// Tells all nodes of the next record, which n3 does not save for long.
-fn leave_third_behind(world: &mut World, change: impl FnOnce(&mut ClusterRecord)) {
-    world.slow_down_documents(node(3), 10_000);
+/// Tells all nodes of the next record, which n3 takes this time to save.
+fn leave_third_behind(world: &mut World, save_ms: u64, change: impl FnOnce(&mut ClusterRecord)) {
+    world.slow_down_documents(node(3), save_ms);
     let mut record = world.record(node(1)).clone();
     record.epoch.0 += 1;
     change(&mut record);
@@ -147,7 +147,7 @@ fn leave_third_behind(world: &mut World, change: impl FnOnce(&mut ClusterRecord)
 /// Checks that a round at n1 takes one attempt, although n3 has lagged for this time and these disks take 100 ms.
 fn check_one_attempt(lag_ms: u64, slow: &[u64]) {
     let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Register));
-    leave_third_behind(&mut world, |_| {});
+    leave_third_behind(&mut world, 10_000, |_| {});
     world.run_ms(lag_ms);
     slow.iter().for_each(|id| world.slow_down_disk(node(*id), 100));
     let name = (0..).map(named).find(|it| world.coordinators(table, it.as_bytes())[0] == node(1));
@@ -170,9 +170,21 @@ fn a_replica_that_has_just_begun_to_lag_does_not_cut_short_the_wait_for_the_own_
 fn a_node_that_still_saves_a_change_of_the_owners_begins_no_write() {
     let (mut world, table) = World::with_table(1, 3, options(ConflictPolicy::Siblings));
     let vnode = world.vnode_of("k").0 as usize;
-    leave_third_behind(&mut world, |record| record.configurations[vnode].0 += 1);
+    leave_third_behind(&mut world, 10_000, |record| record.configurations[vnode].0 += 1);
     let failure = world.put(node(3), table, put("k", "v")).expect_err("it cannot finish");
     assert!(!failure.unknown, "{failure:?}");
+}
+
+#[test]
+fn a_write_asks_a_replica_that_has_lagged_again_while_the_disk_of_another_hangs() {
+    for policy in [ConflictPolicy::Latest, ConflictPolicy::Siblings, ConflictPolicy::Register] {
+        let (mut world, table) = World::with_table(1, 3, options(policy));
+        let vnode = world.vnode_of("k").0 as usize;
+        leave_third_behind(&mut world, 400, |record| record.configurations[vnode].0 += 1);
+        world.slow_down_disk(node(2), 60_000);
+        let written = world.put(node(1), table, put("k", "v"));
+        assert!(written.is_ok(), "{policy}: {written:?}");
+    }
 }
 
 /// Tells n1 that the echo of a peer has taken 300 ms.

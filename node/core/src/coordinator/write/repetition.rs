@@ -13,6 +13,9 @@ use crate::cluster::quorum::Tally;
 use crate::messages::operation::{Progress, Routing};
 use crate::turn::Turn;
 
+/// Pause before a write asks a replica again that it may not need. Most writes end sooner, so a lagging replica gets few repetitions.
+const SPARE_REPLICA_MS: u64 = 250;
+
 impl WriteOperation {
     /// The routing that all requests of this round have.
     pub(crate) fn routing(&self) -> Routing {
@@ -66,23 +69,22 @@ impl WriteOperation {
         self.ask_again_at = None;
     }
 
-    /// Called instead of a failure. If the write would succeed with the replicas that follow another cluster record, it
-    /// asks them again after [`OTHER_RECORD_MS`]. Returns whether it waits for that.
-    pub(super) fn waits_for_record(&mut self, turn: &Turn<'_>) -> bool {
-        if self.ask_again_at.is_some() {
-            return true;
-        }
+    /// If the write would succeed with the replicas that follow another cluster record, it asks them again after a pause, also if it
+    /// `can_do_without` them: the others may never answer. Returns whether it waits for that.
+    pub(super) fn waits_for_record(&mut self, can_do_without: bool, turn: &Turn<'_>) -> bool {
         let is_possible = !self.other_record.is_empty()
             && self.sent_set.is_some()
             && turn.instant() < self.deadline;
         if !is_possible {
-            return false;
+            return self.ask_again_at.is_some();
         }
         // A trial on a copy: waiting is of use only if the write succeeds once these replicas acknowledge it.
         let mut tally = self.tally.clone();
         self.other_record.iter().for_each(|node| tally.ask_again(*node));
         if tally.can_be_reached() {
-            self.ask_again_at = Some(turn.instant().plus_ms(OTHER_RECORD_MS));
+            let pause_ms = if can_do_without { SPARE_REPLICA_MS } else { OTHER_RECORD_MS };
+            let at = turn.instant().plus_ms(pause_ms);
+            self.ask_again_at = Some(self.ask_again_at.map_or(at, |earlier| earlier.min(at)));
         }
         self.ask_again_at.is_some()
     }
