@@ -4,6 +4,7 @@
 //! once. If it does not, and no packet of it arrives either, the node is **unresponsive**, and operations leave it as if the connection
 //! were lost. [`quoit_protocol::vigil`] has the times.
 
+use quoit_protocol::ClientRequest;
 use quoit_protocol::change::AskTime;
 use quoit_protocol::frame::SHARED_STREAM_BODY_BYTES_MAX;
 use quoit_protocol::vigil::{LOOK_MS, QUIET_MS, RoundTrip};
@@ -15,7 +16,9 @@ use crate::{Effect, Instant, LinkId, OperationId, Session};
 
 /// How much longer an operation waits if it cannot be repeated, or if that is costly.
 const LAST_CHANCE_MS: u64 = 700;
-/// When in that time the node gets another probe. A multiple of [`LOOK_MS`].
+/// The same for a transaction that writes: only the attempt that commits it has its values and sums. A repetition still ends within a second.
+const TRANSACTION_CHANCE_MS: u64 = 550;
+/// When in these times the node gets another probe. A multiple of [`LOOK_MS`].
 const PROBED_AGAIN_MS: u64 = 350;
 
 /// What a session knows about the signs of life of one connection.
@@ -87,7 +90,7 @@ impl Session {
                 if overdue_ms == PROBED_AGAIN_MS {
                     self.probe_again(node, effects);
                 }
-                self.leave_unresponsive(now, node, overdue_ms >= LAST_CHANCE_MS, effects);
+                self.leave_unresponsive(now, node, overdue_ms, effects);
             }
         }
     }
@@ -98,28 +101,36 @@ impl Session {
         effects.extend(link.map(|link| Effect::Send { link, request, message: AskTime {}.into() }));
     }
 
-    /// Ends the attempts at a node whose operations can go to another primary. With `is_final`, writes that cannot be repeated end as
+    /// Ends the attempts at a node whose operations can go to another primary, and have had their chance. Writes that cannot be repeated end as
     /// unknown: their callers can do more about that than wait.
     fn leave_unresponsive(
         &mut self,
         now: Instant,
         node: NodeId,
-        is_final: bool,
+        overdue_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
         let at_node = self.attempts.iter().filter(|(_, it)| it.node == node && it.is_counted);
         let leaving = at_node.filter(|(_, it)| {
             self.has_untried_primary(now, it.operation)
-                && (is_final || self.is_cheap_to_repeat(it.operation))
+                && overdue_ms >= self.chance_ms(it.operation)
         });
         let leaving = leaving.map(|(request, attempt)| (*request, *attempt)).collect();
         self.end_attempts(now, leaving, "has stopped responding", effects);
     }
 
-    fn is_cheap_to_repeat(&self, id: OperationId) -> bool {
+    /// How long an operation still waits for an unresponsive node.
+    fn chance_ms(&self, id: OperationId) -> u64 {
         let pending = &self.operations[&id];
-        let bytes: usize =
-            pending.operation.request.message.step_sizes().iter().map(|it| it.1).sum();
-        pending.is_repeatable() && pending.may_retry_now() && bytes <= SHARED_STREAM_BODY_BYTES_MAX
+        let message = &pending.operation.request.message;
+        let bytes: usize = message.step_sizes().iter().map(|it| it.1).sum();
+        let is_cheap_to_repeat = pending.is_repeatable()
+            && pending.may_retry_now()
+            && bytes <= SHARED_STREAM_BODY_BYTES_MAX;
+        match message {
+            _ if !is_cheap_to_repeat => LAST_CHANCE_MS,
+            ClientRequest::Transact(transact) if transact.writes() => TRANSACTION_CHANCE_MS,
+            _ => 0,
+        }
     }
 }

@@ -27,11 +27,11 @@ fn step(table: TableId, key: &str, action: KeyAction) -> Step {
     Step { table, key, work }
 }
 
-fn puts(tables: &[TableId]) -> Vec<Step> {
+pub(super) fn puts(tables: &[TableId]) -> Vec<Step> {
     tables.iter().map(|table| step(*table, "k", KeyAction::put("v"))).collect()
 }
 
-fn call(steps: Vec<Step>) -> Request {
+pub(super) fn call(steps: Vec<Step>) -> Request {
     Request::new(Transact::new(steps, None, None))
 }
 
@@ -40,7 +40,7 @@ fn call_in(sent: &Sent) -> &Transact {
     transact
 }
 
-fn answer(verdict: TransactionVerdict, steps: &[StepVerdict]) -> Box<Transacted> {
+pub(super) fn answer(verdict: TransactionVerdict, steps: &[StepVerdict]) -> Box<Transacted> {
     let result =
         |verdict: &StepVerdict| StepResult { verdict: verdict.clone(), ..Default::default() };
     Box::new(Transacted {

@@ -1,5 +1,8 @@
 //! Nodes that stop responding while their connections last.
 
+use quoit_protocol::transaction::{StepVerdict, TransactionVerdict};
+
+use super::transactions::{answer, call, puts};
 use super::*;
 
 /// Lets the looks pass until one has effects.
@@ -43,6 +46,16 @@ fn a_write_without_an_id_ends_as_unknown_within_a_second() {
     let outcome = ended(next_effects(&mut world), id);
     assert!(matches!(outcome, Err(OperationError::Unknown { .. })), "{outcome:?}");
     assert!(world.now < Instant(2 * SECOND));
+}
+
+#[test]
+fn a_transaction_keeps_its_results_if_its_node_pauses_for_half_a_second() {
+    let (mut world, id, first, _) = probed(call(puts(&[REGISTERS])));
+    let probe = sent(next_effects(&mut world));
+    assert!(matches!(probe.message, ClientRequest::AskTime(_)), "{probe:?}");
+    assert!(world.now >= Instant(SECOND + 500_000));
+    let done = answer(TransactionVerdict::Done, &[StepVerdict::Fine]);
+    assert_eq!(ended(world.answer(&first, done.clone()), id), Ok(Answer::Transacted(done)));
 }
 
 #[test]
