@@ -24,15 +24,26 @@ impl Transaction {
     pub async fn run(&self) -> Result<Committed, TransactionError> {
         loop {
             let transact = self.request()?;
-            let tables = Vec::from_iter(transact.steps.iter().map(|step| step.table));
-            let outcome = self.submit(transact).await;
-            let is_replaced = |(entry, table): (&Entry, TableId)| entry.table.is_replaced(table);
-            // A transaction that may be done is never sent to other tables: some of its own may still be in use.
-            let is_not_done = outcome.as_ref().is_err_and(|error| !error.class().is_unknown);
-            if !is_not_done || !self.entries.iter().zip(tables).any(is_replaced) {
-                return outcome;
+            let steps =
+                Vec::from_iter(transact.steps.iter().map(|it| (it.table, it.work.writes())));
+            match self.submit(transact).await {
+                Err(error) if self.follows_tables(&error, &steps) => {}
+                outcome => return outcome,
             }
         }
+    }
+
+    /// Whether a failed call is sent again, to the tables that have replaced its own. `steps` has the table of each step, and whether the
+    /// step writes.
+    fn follows_tables(&self, error: &TransactionError, steps: &[(TableId, bool)]) -> bool {
+        let mut steps = self.entries.iter().zip(steps);
+        if !error.class().is_unknown {
+            return steps.any(|(entry, (table, _))| entry.table.is_replaced(*table));
+        }
+        // The call may be done, so nothing of it must be left. The caller's id would stay bound to the former tables.
+        let has_callers_id = self.idempotency_id.is_some() || self.repeats.is_some();
+        !has_callers_id
+            && steps.all(|(entry, (table, writes))| !writes || entry.table.is_replaced(*table))
     }
 
     async fn submit(&self, transact: Box<Transact>) -> Result<Committed, TransactionError> {

@@ -1,14 +1,18 @@
 //! Renamed, truncated and replaced tables, and the clients that use them meanwhile.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use quoit_client::feed::{Scope, Start};
 use quoit_client::index::SortRange;
 use quoit_client::objects::Put;
+use quoit_client::transaction::{Transaction, TransactionError};
 use quoit_client::{ConditionError, Context, Profile, ScanRange, Session, Table};
-use quoit_sandbox::{Up, fails, succeeds, until_async};
+use quoit_sandbox::{Signal, Up, fails, succeeds, until_async};
 use serde_json::json;
+use tokio::time::timeout;
 
 use crate::cluster;
 
@@ -76,6 +80,42 @@ async fn running_clients_follow_truncations_without_an_error() {
     };
     join(join_all(names.into_iter().zip(rounds).map(work)), truncate).await;
     up.stop();
+}
+
+#[test]
+fn an_unanswered_transaction_follows_a_truncation_only_if_nothing_of_it_can_be_left() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    run(&up, "tables create emptied --policy register");
+    run(&up, "tables create staying --policy register");
+    // The client stands still between the calls of `block_on`.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("ours");
+    let client = runtime.block_on(up.client_async());
+    let table = |name| runtime.block_on(client.table(name)).expect("it was created");
+    let (emptied, staying) = (table("emptied"), table("staying"));
+    let adding = |key| client.transaction().add(&emptied, key, 1);
+    runtime.block_on(adding("first").add(&staying, "first", 1).run()).expect("the node runs");
+    let transactions = [
+        adding("alone"),
+        adding("reads").get(&staying, "reads"),
+        adding("writes").add(&staying, "writes", 1),
+        adding("named").idempotency_id("order 7"),
+    ];
+    let mut outcomes = pin!(join_all(transactions.iter().map(Transaction::run)));
+
+    up.signal("n1", Signal::STOP);
+    let sending = async { timeout(Duration::from_millis(100), &mut outcomes).await };
+    runtime.block_on(sending).expect_err("the node stands still");
+    up.kill("n1");
+    let node = up.serve("n1");
+    up.wait_for_states(&["serving"]);
+    run(&up, "tables truncate emptied --yes");
+
+    let outcomes = runtime.block_on(outcomes);
+    let is_unknown = |it| matches!(it, &Err(TransactionError::Unknown { .. }));
+    assert!(outcomes[..2].iter().all(Result::is_ok), "{outcomes:?}");
+    assert!(outcomes[2..].iter().all(is_unknown), "{outcomes:?}");
+    assert_eq!(run(&up, "get emptied alone").trim(), "1");
+    node.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
