@@ -155,6 +155,7 @@ impl ClusterRecord {
         self.table_id_next = TableId(empty.with_hidden_tables().max().unwrap_or(id).0 + 1);
         self.tables.push(empty);
         self = self.give_name(id, table.full_name(), Some(table.id), now)?;
+        self.tables.iter_mut().filter(|it| it.id == id).for_each(|it| it.is_truncation = true);
         self.change_tracking(id, &table.tracking_changes(), true, now)?;
         match self.table_count() {
             0..=TABLES_MAX => Ok(self),
@@ -209,6 +210,7 @@ impl ClusterRecord {
         table.former_names =
             former_names.split_off(former_names.len().saturating_sub(FORMER_NAMES_MAX));
         table.predecessor = replaces.or(table.predecessor);
+        table.is_truncation = false;
         self.take_name(&name);
         self.upgrade();
         self.renew_hidden_tables();

@@ -275,6 +275,8 @@ pub struct Table {
     pub restore: Option<Arc<Restore>>,
     /// The table from which this one has last taken a name. Clients may still hold contexts of its keys.
     pub predecessor: Option<TableId>,
+    /// Whether the table has its present name from a truncation. Otherwise it may be a copy of an earlier table of this name.
+    pub is_truncation: bool,
     /// Names that this table or a predecessor has had, and that no table has taken since. The latest one is last.
     pub former_names: Vec<String>,
     /// When the table was dropped, if it is [kept](Table::is_kept) for restores.
@@ -307,6 +309,7 @@ impl Table {
             replica_choice: ReplicaChoice::Unknown,
             restore: None,
             predecessor: None,
+            is_truncation: false,
             former_names: Vec::new(),
             dropped: None,
         }

@@ -75,7 +75,7 @@ impl Session {
         pending.is_forgotten |= is_change && in_doubt && failure.code == FailureCode::Invalid;
         // A write that may be done is sent again only if it is repeatable. A change takes effect once however often it
         // is sent, so the failure's code alone decides.
-        // Whatever a write has done in a dropped table is gone, so the table that has the name now gets the write.
+        // The table that has the name now may get the write: `follow_name` decides.
         let may_follow = failure.code == FailureCode::UnknownTable
             && pending.operation.request.follows.is_some();
         // That table gets an attempt, however many the former one has used up.

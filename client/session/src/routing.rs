@@ -283,6 +283,7 @@ impl Session {
 impl Pending {
     /// Directs the request to the table that its caller means in this record.
     fn follow_name(&mut self, record: &ClusterRecord) -> Result<(), OperationError> {
+        let is_done_once = self.operation.request.is_change() && self.reform.is_none();
         let Request { message, follows: Some(meant), .. } = &mut self.operation.request else {
             return Ok(());
         };
@@ -292,7 +293,10 @@ impl Pending {
         if may_be_done && record.table_by_id(head.table).is_some() {
             return Ok(());
         }
-        let successor = record.successor_of(meant).ok_or(OperationError::UnknownTable(meant.id))?;
+        // A copy of the dropped table may have the effect of that attempt. It would count an addition twice, or find a condition false.
+        let may_get_it = |it: &&Table| !may_be_done || !is_done_once || it.is_truncation;
+        let successor = record.successor_of(meant).filter(may_get_it);
+        let successor = successor.ok_or(OperationError::UnknownTable(meant.id))?;
         if std::mem::replace(&mut head.table, successor.id) != successor.id
             && let ClientRequest::Get(get) = message
         {

@@ -1,6 +1,7 @@
 //! Checks a transaction, submits it, and turns the session's outcome into a result or an error.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quoit_protocol::WriteId;
 use quoit_protocol::transaction::{
@@ -22,33 +23,45 @@ impl Transaction {
     /// # Errors
     /// See [`TransactionError`].
     pub async fn run(&self) -> Result<Committed, TransactionError> {
+        let runtime = &self.client.driver.runtime;
+        let (began, mut spent) = (runtime.now(), Duration::ZERO);
         loop {
             let transact = self.request()?;
             let steps =
                 Vec::from_iter(transact.steps.iter().map(|it| (it.table, it.work.writes())));
-            match self.submit(transact).await {
+            match self.submit(transact, spent).await {
                 Err(error) if self.follows_tables(&error, &steps) => {}
                 outcome => return outcome,
             }
+            spent = Duration::from_micros(runtime.now().since_us(began));
         }
     }
 
     /// Whether a failed call is sent again, to the tables that have replaced its own. `steps` has the table of each step, and whether the
     /// step writes.
     fn follows_tables(&self, error: &TransactionError, steps: &[(TableId, bool)]) -> bool {
-        let mut steps = self.entries.iter().zip(steps);
+        let record = self.client.record();
+        let mut successors = self.entries.iter().zip(steps).map(|(entry, (table, writes))| {
+            (entry.table.definition_in(&record).filter(|_| record.is_dropped(*table)), *writes)
+        });
         if !error.class().is_unknown {
-            return steps.any(|(entry, (table, _))| entry.table.is_replaced(*table));
+            return successors.any(|(successor, _)| successor.is_some());
         }
         // The call may be done, so nothing of it must be left. The caller's id would stay bound to the former tables.
         let has_callers_id = self.idempotency_id.is_some() || self.repeats.is_some();
         !has_callers_id
-            && steps.all(|(entry, (table, writes))| !writes || entry.table.is_replaced(*table))
+            && successors.all(|(it, writes)| !writes || it.is_some_and(|it| it.is_truncation))
     }
 
-    async fn submit(&self, transact: Box<Transact>) -> Result<Committed, TransactionError> {
+    /// Makes one call. Earlier ones have `spent` a part of the timeout.
+    async fn submit(
+        &self,
+        transact: Box<Transact>,
+        spent: Duration,
+    ) -> Result<Committed, TransactionError> {
         let writes = transact.writes();
-        let profile = self.profile.clone().or(&self.entries[0].table.profile);
+        let mut profile = self.profile.clone().or(&self.entries[0].table.profile);
+        profile.timeout = Some(profile.timeout_or_default().saturating_sub(spent));
         let submitted = self.client.driver.submit(Request::new(transact), None, &profile);
         let mut submission =
             submitted.map_err(|error| self.failure(error, writes, self.repeats))?;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join4};
 use quoit_client::feed::{Scope, Start};
 use quoit_client::index::SortRange;
 use quoit_client::objects::Put;
@@ -83,37 +83,49 @@ async fn running_clients_follow_truncations_without_an_error() {
 }
 
 #[test]
-fn an_unanswered_transaction_follows_a_truncation_only_if_nothing_of_it_can_be_left() {
+fn an_unanswered_change_follows_its_table_only_if_nothing_of_it_can_be_left() {
     let up = cluster().nodes(1).vnodes(16).start();
-    run(&up, "tables create emptied --policy register");
-    run(&up, "tables create staying --policy register");
+    for name in ["emptied", "replaced", "staying", "copy"] {
+        run(&up, &format!("tables create {name} --policy register"));
+    }
     // The client stands still between the calls of `block_on`.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("ours");
     let client = runtime.block_on(up.client_async());
-    let table = |name| runtime.block_on(client.table(name)).expect("it was created");
-    let (emptied, staying) = (table("emptied"), table("staying"));
-    let adding = |key| client.transaction().add(&emptied, key, 1);
-    runtime.block_on(adding("first").add(&staying, "first", 1).run()).expect("the node runs");
+    let [emptied, replaced, staying] = ["emptied", "replaced", "staying"]
+        .map(|name| runtime.block_on(client.table(name)).expect("it was created"));
+    let adding = |table, key| client.transaction().add(table, key, 1);
+    let first = adding(&emptied, "first").add(&replaced, "first", 1).add(&staying, "first", 1);
+    runtime.block_on(first.run()).expect("the node runs");
     let transactions = [
-        adding("alone"),
-        adding("reads").get(&staying, "reads"),
-        adding("writes").add(&staying, "writes", 1),
-        adding("named").idempotency_id("order 7"),
+        adding(&emptied, "alone"),
+        adding(&emptied, "reads").get(&staying, "reads"),
+        adding(&emptied, "writes").add(&staying, "writes", 1),
+        adding(&emptied, "named").idempotency_id("order 7"),
+        adding(&replaced, "alone"),
     ];
-    let mut outcomes = pin!(join_all(transactions.iter().map(Transaction::run)));
+    let mut outcomes = pin!(join4(
+        join_all(transactions.iter().map(Transaction::run)),
+        emptied.add("single", 1),
+        replaced.add("single", 1),
+        replaced.replace("plain", "x"),
+    ));
 
     up.signal("n1", Signal::STOP);
-    let sending = async { timeout(Duration::from_millis(100), &mut outcomes).await };
+    let sending = async { timeout(Duration::from_secs(1), &mut outcomes).await };
     runtime.block_on(sending).expect_err("the node stands still");
     up.kill("n1");
     let node = up.serve("n1");
     up.wait_for_states(&["serving"]);
     run(&up, "tables truncate emptied --yes");
+    run(&up, "tables truncate copy --yes");
+    run(&up, "tables rename copy replaced --replace --yes");
 
-    let outcomes = runtime.block_on(outcomes);
+    let (transactions, in_emptied, in_replaced, plain) = runtime.block_on(outcomes);
+    assert!(in_emptied.is_ok() && plain.is_ok(), "{in_emptied:?}, {plain:?}");
+    assert!(in_replaced.as_ref().is_err_and(|it| it.class().is_unknown), "{in_replaced:?}");
     let is_unknown = |it| matches!(it, &Err(TransactionError::Unknown { .. }));
-    assert!(outcomes[..2].iter().all(Result::is_ok), "{outcomes:?}");
-    assert!(outcomes[2..].iter().all(is_unknown), "{outcomes:?}");
+    assert!(transactions[..2].iter().all(Result::is_ok), "{transactions:?}");
+    assert!(transactions[2..].iter().all(is_unknown), "{transactions:?}");
     assert_eq!(run(&up, "get emptied alone").trim(), "1");
     node.stop();
 }

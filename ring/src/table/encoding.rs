@@ -75,6 +75,8 @@ pub(super) struct EncodedTable {
     #[serde(default)]
     predecessor: Option<TableId>,
     #[serde(default)]
+    is_truncation: bool,
+    #[serde(default)]
     former_names: Vec<String>,
     #[serde(default)]
     dropped: Option<WallTime>,
@@ -108,6 +110,7 @@ impl From<EncodedTable> for Table {
             history_breaks,
             restore,
             predecessor,
+            is_truncation,
             former_names,
             dropped,
         } = table;
@@ -141,6 +144,7 @@ impl From<EncodedTable> for Table {
             replica_choice,
             restore: restore.map(Arc::new),
             predecessor,
+            is_truncation,
             former_names,
             dropped,
         }
@@ -171,6 +175,7 @@ impl Serialize for Table {
             replica_choice,
             restore,
             predecessor,
+            is_truncation,
             former_names,
             dropped,
         } = self;
@@ -218,6 +223,7 @@ impl Serialize for Table {
             breaks.is_some(),
             restore.is_some(),
             predecessor.is_some(),
+            *is_truncation,
             !former_names.is_empty(),
             dropped.is_some(),
         ];
@@ -289,6 +295,9 @@ impl Serialize for Table {
         }
         if let Some(predecessor) = predecessor {
             fields.serialize_entry("predecessor", predecessor)?;
+        }
+        if *is_truncation {
+            fields.serialize_entry("is_truncation", &true)?;
         }
         if !former_names.is_empty() {
             fields.serialize_entry("former_names", former_names)?;
