@@ -118,10 +118,19 @@ impl Session {
 
     /// Whether a primary of the operation's key is connected and responsive, and was not asked yet.
     pub(crate) fn has_untried_primary(&self, now: Instant, id: OperationId) -> bool {
+        self.any_untried_primary(now, id, |_| true)
+    }
+
+    /// Whether such a primary has not refused any request for overload lately.
+    pub(crate) fn has_calm_primary(&self, now: Instant, id: OperationId) -> bool {
+        self.any_untried_primary(now, id, |peer| !peer.window.is_limited())
+    }
+
+    fn any_untried_primary(&self, now: Instant, id: OperationId, fits: fn(&Peer) -> bool) -> bool {
         let pending = &self.operations[&id];
         let Some((record, routing, placement)) = self.placement(pending) else { return false };
         record.primaries(routing.vnode, placement).into_iter().any(|node| {
-            let peer = self.peers.nodes.get(&node);
+            let peer = self.peers.nodes.get(&node).filter(|peer| fits(peer));
             let rank = peer.and_then(|peer| self.rank(now, pending, node, peer, record));
             rank.is_some_and(|rank| rank.penalty == 0)
         })

@@ -9,7 +9,8 @@ use quoit_ring::{HybridTime, NodeId};
 
 use crate::pending::{Attempt, Pending, Phase};
 use crate::{
-    DatacenterError, Effect, Instant, LinkFailure, LinkId, OperationError, OperationId, Session,
+    DatacenterError, Effect, Instant, LinkFailure, LinkId, Operation, OperationError, OperationId,
+    Session,
 };
 
 /// First and longest pause before an operation is sent again. The pause doubles with each attempt.
@@ -195,13 +196,17 @@ impl Session {
             pause_us = pause_us.max(retry_after_us + spread_us);
         }
         let until = now.plus_us(pause_us);
-        let may_wait_until = match &pending.failure {
-            Some(failure) if failure.code == FailureCode::Overloaded => pending.overload_deadline(),
-            _ => pending.operation.deadline,
-        };
+        let Operation { request, deadline, .. } = &pending.operation;
+        let is_overloaded =
+            pending.failure.as_ref().is_some_and(|it| it.code == FailureCode::Overloaded);
+        let may_wait_until = if is_overloaded { pending.overload_deadline() } else { *deadline };
         if !pending.may_retry_later() || until >= may_wait_until {
-            self.stop_retrying(id, effects);
-            return;
+            // One slow node may have used up the time for waiting. A write has no hedge, and only a change is bound to its coordinator.
+            let may_go_on = is_overloaded && request.is_write() && !request.is_change();
+            if may_go_on && pending.may_retry_now() && self.has_calm_primary(now, id) {
+                return self.dispatch(now, id, effects);
+            }
+            return self.stop_retrying(id, effects);
         }
         let pending = self.operations.get_mut(&id).expect("it was looked up above");
         pending.phase = Phase::BackingOff { wants_record };

@@ -41,6 +41,11 @@ impl Window {
         self.size.is_none_or(|size| f64::from(in_flight) + 1.0 <= size)
     }
 
+    /// Whether the node has refused a request lately.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.size.is_some()
+    }
+
     /// The node has answered a request; `in_flight` includes that request.
     pub(crate) fn on_served(&mut self, in_flight: u32) {
         if !self.has_room(in_flight)

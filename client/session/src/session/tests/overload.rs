@@ -51,6 +51,20 @@ fn after_a_tenth_of_its_time_in_the_queue_a_plain_write_fails_and_an_idempotent_
 }
 
 #[test]
+fn a_write_that_is_refused_late_goes_on_only_to_a_node_that_is_not_overloaded() {
+    for (mut world, goes_on) in [(World::connected(3), true), (with_windows_of_one(3), false)] {
+        let (id, first) = world.send(put(false));
+        world.now = world.now.plus_us(3 * SECOND);
+        let effects = world.answer(&first, failure(FailureCode::Overloaded, false));
+        if goes_on {
+            assert_ne!(sent(effects).link, first.link);
+        } else {
+            assert!(matches!(ended(effects, id), Err(OperationError::Refused { .. })));
+        }
+    }
+}
+
+#[test]
 fn operations_that_wait_for_a_lost_node_are_sent_to_another() {
     let mut world = with_windows_of_one(2);
     let asked = [(); 2].map(|()| sent(world.submit(get()).1));
