@@ -72,8 +72,14 @@ impl Session {
         let pending = self.operations.get_mut(&id).expect("the operation is under way");
         let until = pending.overload_deadline();
         if now >= until {
-            self.fail_overloaded(now, id, effects);
-            return;
+            let is_widened = nodes.iter().any(|node| {
+                let peer = self.peers.node_mut(*node).expect("a chosen node is known");
+                peer.window.widen_if_stalled(now, peer.in_flight, peer.waits_since)
+            });
+            return match is_widened {
+                true => self.dispatch(now, id, effects),
+                false => self.fail_overloaded(now, id, effects),
+            };
         }
         let timer = until.min(now.plus_us(pending.hedge_after_us()));
         for node in &nodes {

@@ -21,6 +21,8 @@ const SHRINK_INTERVAL_US: u64 = 100_000;
 const GROWTH: f64 = 1.0 / 64.0;
 /// How long a limit outlasts the last refusal. A quiet client gets too few answers to enlarge its window.
 const LIFETIME_US: u64 = 10_000_000;
+/// Time without an answer after which the requests in a full window may all be waiting for something else than the node.
+const STALLED_US: u64 = 250_000;
 
 /// Limit and queue of one node.
 #[derive(Debug, Default)]
@@ -29,6 +31,8 @@ pub(crate) struct Window {
     size: Option<f64>,
     /// When a refusal last reduced the size.
     shrunk_at: Instant,
+    /// When the window was last widened because its requests hung.
+    widened_at: Instant,
     /// Until when the node wants no further requests, by the latest of its refusals.
     pub(crate) refused_until: Instant,
     /// Operations that wait for room at this node. Ids ascend, so the first is the oldest.
@@ -64,6 +68,22 @@ impl Window {
         self.shrunk_at = now;
         let size = self.size.unwrap_or(f64::INFINITY).min(f64::from(in_flight));
         self.size = Some((size * SHRINK_FACTOR).max(1.0));
+    }
+
+    /// Makes room for one more request if those `in_flight` have had no answer since `waits_since`, which is long ago. They may wait for
+    /// a key or a replica while the node is idle. Returns whether it has made room.
+    pub(crate) fn widen_if_stalled(
+        &mut self,
+        now: Instant,
+        in_flight: u32,
+        waits_since: Instant,
+    ) -> bool {
+        let quiet_since = waits_since.max(self.widened_at).max(self.refused_until);
+        let is_stalled = !self.has_room(in_flight) && now >= quiet_since.plus_us(STALLED_US);
+        if is_stalled {
+            (self.size, self.widened_at) = (Some(f64::from(in_flight) + 1.0), now);
+        }
+        is_stalled
     }
 
     /// Lifts the limit if the overload is long past.

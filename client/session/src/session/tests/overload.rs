@@ -40,6 +40,8 @@ fn operations_that_wait_for_an_overloaded_node_are_sent_one_by_one_in_their_orde
 fn after_a_tenth_of_its_time_in_the_queue_a_plain_write_fails_and_an_idempotent_one_waits() {
     let (mut world, [first, second, third], asked) = with_two_held_back();
     world.now = Instant(world.now.0 + 6 * SECOND / 10);
+    // The node is still refusing, so its request does not merely hang.
+    world.session.peers.node_mut(NodeId(1)).unwrap().on_refused(world.now, 0);
     let outcome = ended(world.tick(), second);
     let Err(OperationError::Refused { failure, trail }) = outcome else { panic!("{outcome:?}") };
     assert_eq!((failure.code, failure.unknown), (FailureCode::Overloaded, false));
@@ -48,6 +50,19 @@ fn after_a_tenth_of_its_time_in_the_queue_a_plain_write_fails_and_an_idempotent_
     let next = sent(effects.split_off(1));
     assert!(ended(effects, first).is_ok());
     assert_eq!(ended(world.answer(&next, written()), third), Ok(Answer::Written(written())));
+}
+
+#[test]
+fn a_request_that_hangs_does_not_keep_others_from_its_node() {
+    let mut world = with_windows_of_one(1);
+    world.send(put(false));
+    let [second, third] = [(); 2].map(|()| world.submit(put(false)).0);
+    world.now = world.now.plus_us(6 * SECOND / 10);
+    let mut effects = world.tick();
+    // The node may be busy after all, so it gets only one more.
+    assert!(matches!(ended(effects.split_off(1), third), Err(OperationError::Refused { .. })));
+    assert!(ended(world.answer(&sent(effects), written()), second).is_ok());
+    world.send(put(false));
 }
 
 #[test]
