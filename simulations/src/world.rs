@@ -119,8 +119,8 @@ pub(crate) struct World {
     moments: Moments,
     /// The newest cluster record that any node has begun to save, as the document on its disk.
     saved_record: Option<ClusterRecord>,
-    /// Indexes of the faults that have begun and not ended.
-    lasting: BTreeSet<usize>,
+    /// Indexes of the faults that have begun and not ended, each with the number of machines at its beginning.
+    lasting: BTreeMap<usize, usize>,
     /// The newest cluster record that any node has adopted.
     record: Option<Box<ClusterRecord>>,
     tables: Tables,
@@ -176,7 +176,7 @@ impl World {
             operator: Operator::new(schedule.seed),
             moments: Moments::default(),
             saved_record: None,
-            lasting: BTreeSet::new(),
+            lasting: BTreeMap::new(),
             record: None,
             tables: Tables::default(),
             items: items::ItemUsers::default(),

@@ -449,7 +449,7 @@ impl SimulatedCluster {
 
     pub(crate) fn unblock(&mut self, from: usize, to: usize) {
         let route = self.network.route(from, to);
-        route.blocked -= 1;
+        route.blocked = route.blocked.checked_sub(1).expect("only a blocked way is opened");
         if route.blocked > 0 {
             return;
         }

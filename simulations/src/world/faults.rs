@@ -28,9 +28,9 @@ impl World {
             self.plan_in(cluster, lasts * 1_000, move |world, cluster| {
                 world.end_fault(cluster, at)
             });
-            self.lasting.insert(at);
+            self.lasting.insert(at, self.histories.len());
         }
-        self.change_blocks(cluster, &fault, true);
+        self.change_blocks(cluster, &fault, self.histories.len(), true);
         match fault {
             Fault::FailDirectory { node, .. } => self.fail_directory(cluster, node as usize, at),
             _ => self.apply_fault(cluster, &fault),
@@ -175,12 +175,10 @@ impl World {
 
     /// Ends a planned fault, unless it has ended already.
     pub(super) fn end_fault(&mut self, cluster: &mut SimulatedCluster, at: usize) {
-        if !self.lasting.remove(&at) {
-            return;
-        }
+        let Some(count) = self.lasting.remove(&at) else { return };
         let fault = self.fault(at);
         cluster.log(|| format!("FAULT ENDS {fault:?}"));
-        self.change_blocks(cluster, &fault, false);
+        self.change_blocks(cluster, &fault, count, false);
         // A pause ends by itself. Another one may have made it longer.
         if let Some(simulated) =
             as_simulated(&fault).filter(|_| !matches!(fault, Fault::Pause { .. }))
@@ -320,9 +318,14 @@ impl World {
         }
     }
 
-    /// Begins or ends the blocks between nodes that belong to a partition.
-    fn change_blocks(&mut self, cluster: &mut SimulatedCluster, fault: &Fault, blocked: bool) {
-        let count = self.histories.len();
+    /// Begins or ends the blocks of a partition, which is among the first `count` machines.
+    fn change_blocks(
+        &mut self,
+        cluster: &mut SimulatedCluster,
+        fault: &Fault,
+        count: usize,
+        blocked: bool,
+    ) {
         let zones = self.schedule.zones as usize;
         let apart: Box<dyn Fn(usize, usize) -> bool> = match fault {
             Fault::Isolate { node, .. } => {
@@ -374,8 +377,7 @@ impl World {
     /// every node as alive.
     pub(super) fn end_all_faults(&mut self, cluster: &mut SimulatedCluster) {
         self.moments.end();
-        for at in std::mem::take(&mut self.lasting) {
-            self.lasting.insert(at);
+        for at in Vec::from_iter(self.lasting.keys().copied()) {
             self.end_fault(cluster, at);
         }
         for node in 0..self.histories.len() {
