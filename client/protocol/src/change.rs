@@ -152,7 +152,7 @@ impl Describe for ChangeKey {
 /// Identifies a change, so that it takes effect once, however often it is sent. As text, it has 48 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChangeId {
-    /// Random bits, apart from the mark of [`ChangeId::blind`].
+    /// Random bits, apart from the marks of [`ChangeId::blind`] and [`ChangeId::in_table`].
     pub write: WriteId,
     /// Hybrid time of the client before it sent the change for the first time. A node makes the change only if the
     /// key's list of changes goes back to this time and does not contain the change. Otherwise the change may have been
@@ -162,8 +162,21 @@ pub struct ChangeId {
 
 /// The first 40 bits of the id of a plain write. Nodes of the previous release take them for random ones, and ask for promises.
 const BLIND_MARK: u64 = 0xb1_1d0f_f1d5;
+/// The first 32 bits of an id that names its table. Nodes take them for random ones.
+const TABLE_MARK: u64 = 0x7ab1_e1d5;
 
 impl ChangeId {
+    /// The id of a change that is first sent to this table. It keeps 64 of the random bits.
+    pub fn in_table(WriteId(_, low): WriteId, begun: HybridTime, table: TableId) -> Self {
+        Self { write: WriteId(TABLE_MARK << 32 | u64::from(table.0), low), begun }
+    }
+
+    /// The table to which the change was first sent, if the id names it.
+    pub fn table(self) -> Option<TableId> {
+        let WriteId(high, _) = self.write;
+        (high >> 32 == TABLE_MARK).then_some(TableId(high as u32))
+    }
+
     /// The id of a plain write, with this [window](ChangeId::blind_ms). It keeps 72 of the random bits.
     pub fn blind(WriteId(high, low): WriteId, begun: HybridTime, window_ms: u16) -> Self {
         let high = BLIND_MARK << 24 | u64::from(window_ms) << 8 | high & 0xff;

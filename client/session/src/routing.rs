@@ -7,7 +7,7 @@ use quoit_protocol::change::{ChangeId, KeyAction};
 use quoit_protocol::edit::EditAction;
 use quoit_protocol::facts::{Blank, Target};
 use quoit_protocol::{AskNewerRecord, ClientRequest, Head, Write, value_checksum};
-use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table};
+use quoit_ring::{ClusterRecord, ConflictPolicy, NodeId, Table, TableId};
 
 use crate::check;
 use crate::choice::Choice;
@@ -181,6 +181,7 @@ impl Session {
                 transaction::complete(transact, record, &mut self.random)?;
             }
         }
+        let tried = pending.tried_table();
         pending.follow_name(record)?;
         let request = &pending.operation.request;
         let table = match request.table() {
@@ -191,6 +192,15 @@ impl Session {
             Some(id) => Some(record.table_or_owner(id).ok_or(OperationError::UnknownTable(id))?),
             None => None,
         };
+        // A copy of a table may have the effect of a change, but not its id. It would count an addition twice, or find a condition false.
+        if let (Some(tried), Some(asked), Some(table)) = (tried, request.table(), table)
+            && tried != asked
+            && !table.is_truncation
+        {
+            pending.is_forgotten = true;
+            pending.trail.note(None, "the table was replaced since the first attempt".to_owned());
+            return Err(OperationError::UnknownTable(tried));
+        }
         let is_separate = record.is_separate();
         if let (Some(table), Some(level)) = (table, pending.operation.level)
             && !is_separate
@@ -219,12 +229,13 @@ impl Session {
             // While no earlier attempt can have made the change, each attempt gets a new id with the current time. A
             // node refuses a change if the key's list of changes does not go back to the time in the id.
             let begun = pending.accepted_time.unwrap_or(self.time);
-            pending.change_id = Some(match &request.message {
+            pending.change_id = Some(match (&request.message, pending.reform, request.table()) {
                 // Its idempotency id stays, because the routing follows from it.
-                ClientRequest::Transact(transact) => ChangeId { begun, ..transact.change_id() },
-                _ if pending.reform == Some(Reform::Plain) => {
+                (ClientRequest::Transact(it), ..) => ChangeId { begun, ..it.change_id() },
+                (_, Some(Reform::Plain), _) => {
                     ChangeId::blind(self.random.write_id(), begun, blind_ms)
                 }
+                (_, None, Some(table)) => ChangeId::in_table(self.random.write_id(), begun, table),
                 _ => ChangeId { write: self.random.write_id(), begun },
             });
             pending.id_chosen_at = now;
@@ -287,9 +298,15 @@ impl Session {
 }
 
 impl Pending {
+    /// The table in which an earlier attempt, also one of an earlier operation, may have made this change. `None` for a write that any
+    /// table may get again.
+    fn tried_table(&self) -> Option<TableId> {
+        let id = self.repeated_id().filter(|_| self.reform.is_none())?;
+        id.table().or(self.operation.request.table().filter(|_| self.trail.attempts > 0))
+    }
+
     /// Directs the request to the table that its caller means in this record.
     fn follow_name(&mut self, record: &ClusterRecord) -> Result<(), OperationError> {
-        let is_done_once = self.operation.request.is_change() && self.reform.is_none();
         let Request { message, follows: Some(meant), .. } = &mut self.operation.request else {
             return Ok(());
         };
@@ -299,10 +316,7 @@ impl Pending {
         if may_be_done && record.table_by_id(head.table).is_some() {
             return Ok(());
         }
-        // A copy of the dropped table may have the effect of that attempt. It would count an addition twice, or find a condition false.
-        let may_get_it = |it: &&Table| !may_be_done || !is_done_once || it.is_truncation;
-        let successor = record.successor_of(meant).filter(may_get_it);
-        let successor = successor.ok_or(OperationError::UnknownTable(meant.id))?;
+        let successor = record.successor_of(meant).ok_or(OperationError::UnknownTable(meant.id))?;
         if std::mem::replace(&mut head.table, successor.id) != successor.id
             && let ClientRequest::Get(get) = message
         {

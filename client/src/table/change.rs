@@ -223,8 +223,8 @@ impl Table {
     /// [`Table::add`] or [`Table::edit`]. Later calls are new changes, and so are [`Table::update`] and plain writes such as
     /// [`Table::put`].
     ///
-    /// The nodes remember a change for a minute, and less if the key is written often. After that, its outcome stays
-    /// unknown, and the repetition ends with [`ConditionError::Write`] instead: read the key. A program that drops a
+    /// The nodes remember a change for a minute, and less if the key is written often or the table is replaced. After that, its
+    /// outcome stays unknown, and the repetition ends with [`ConditionError::Write`] instead: read the key. A program that drops a
     /// call before it has ended learns no id: use [`Table::with_timeout`] instead.
     ///
     /// ```

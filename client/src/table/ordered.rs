@@ -198,12 +198,12 @@ impl Table {
                 .change(key.clone(), condition.clone(), action.clone(), repeats)
                 .await
             {
-                // Whatever the change has done in a dropped table is gone. But it may have reached the new one just now.
-                Err(error) if self.is_replaced(id) => {
-                    if let Error::Unknown { change, .. } = error {
-                        repeats = change.or(repeats);
-                    }
+                // The id tells the session where the change may be done.
+                Err(Error::Unknown { change: Some(change), .. }) if self.is_replaced(id) => {
+                    repeats = Some(change)
                 }
+                outcome @ Err(Error::Unknown { .. }) => break outcome,
+                Err(_) if self.is_replaced(id) => {}
                 outcome => break outcome,
             }
         };

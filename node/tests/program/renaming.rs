@@ -9,12 +9,15 @@ use quoit_client::feed::{Scope, Start};
 use quoit_client::index::SortRange;
 use quoit_client::objects::Put;
 use quoit_client::transaction::{Transaction, TransactionError};
-use quoit_client::{ConditionError, Context, Profile, ScanRange, Session, Table};
-use quoit_sandbox::{Signal, Up, fails, succeeds, until_async};
+use quoit_client::{
+    ChangeId, ConditionError, Context, Profile, ScanRange, Session, Table, WallTime,
+};
+use quoit_sandbox::{Signal, Up, fails, succeeds, until, until_async};
 use serde_json::json;
 use tokio::time::timeout;
 
 use crate::cluster;
+use crate::point_in_time::now;
 
 fn run(up: &Up, line: &str) -> String {
     up.run(&Vec::from_iter(line.split(' ')))
@@ -128,6 +131,74 @@ fn an_unanswered_change_follows_its_table_only_if_nothing_of_it_can_be_left() {
     assert!(transactions[2..].iter().all(is_unknown), "{transactions:?}");
     assert_eq!(run(&up, "get emptied alone").trim(), "1");
     node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_its_caller_repeats_is_not_made_again_in_a_copy_of_its_table() {
+    let up = cluster().nodes(1).vnodes(16).start();
+    let tables = [
+        ("restored", "--recovery 1h"),
+        ("ordered", "--ordered"),
+        ("its-copy", "--ordered"),
+        ("emptied", "--policy register"),
+        ("renamed", "--policy register"),
+    ];
+    for (name, options) in tables {
+        run(&up, &format!("tables create {name} {options}"));
+    }
+    let client = up.client_async().await;
+    let mut unknown = Vec::new();
+    for name in ["restored", "ordered", "emptied", "renamed"] {
+        let table = client.table(name).await.expect(name);
+        let id = add_without_answer(&up, &table).await;
+        table.clone().repeating(id).add("sum", 1).await.expect(name);
+        assert_eq!(sum_in(&table).await, 2);
+        unknown.push((table, id));
+    }
+    let [restored, ordered, emptied, renamed] = &unknown[..] else { unreachable!() };
+
+    // A write can count as a quarter of a second later than its dot.
+    let last = restored.0.replace("last", "x").await.expect("the node runs");
+    let at = WallTime(last.dot.time.wall().0 + 250);
+    until("the time has passed", || now() > at);
+    up.run(&["restore", "--table", "restored", "--at", &at.utc_text(), "--replace", "--yes"]);
+    run(&up, "add its-copy sum 2");
+    run(&up, "tables rename its-copy ordered --replace --yes");
+    for (table, id) in [restored, ordered] {
+        let fresh = up.client_async().await.table(table.name()).await.expect("it has the name");
+        for table in [table, &fresh] {
+            let outcome = table.clone().repeating(*id).add("sum", 1).await;
+            let stays_unknown =
+                matches!(&outcome, Err(it @ ConditionError::Write(_)) if it.is_unknown());
+            assert!(stays_unknown, "{}: {outcome:?}", table.name());
+        }
+        up.fails(&["add", table.name(), "sum", "1", "--repeats", &id.to_string()], 4, "replaced");
+        assert_eq!(sum_in(table).await, 2);
+    }
+
+    run(&up, "tables truncate emptied --yes");
+    run(&up, "tables rename renamed other");
+    for ((table, id), sum) in [(emptied, 1), (renamed, 2)] {
+        table.clone().repeating(*id).add("sum", 1).await.expect(table.name());
+        assert_eq!(sum_in(table).await, sum);
+    }
+    up.stop();
+}
+
+/// Adds 1 to the key `sum`, and then 1 more while the only node stands still. Returns the id of the second addition.
+async fn add_without_answer(up: &Up, table: &Table) -> ChangeId {
+    table.add("sum", 1).await.expect("the node runs");
+    up.signal("n1", Signal::STOP);
+    let outcome = table.clone().with_timeout(Duration::from_secs(1)).add("sum", 1).await;
+    up.signal("n1", Signal::CONT);
+    let Err(ConditionError::Unknown { id, .. }) = outcome else { panic!("{outcome:?}") };
+    id
+}
+
+async fn sum_in(table: &Table) -> i64 {
+    let reading = table.get("sum").await.expect("the node runs");
+    let text = reading.siblings.first().map(|it| String::from_utf8_lossy(&it.bytes).into_owned());
+    text.map_or(0, |it| it.parse().expect("it is a sum"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
