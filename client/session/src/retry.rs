@@ -176,7 +176,7 @@ impl Session {
     }
 
     /// Sends an operation again after a pause, if it has attempts and time left.
-    fn back_off(
+    pub(crate) fn back_off(
         &mut self,
         now: Instant,
         id: OperationId,

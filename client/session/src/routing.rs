@@ -32,6 +32,12 @@ impl Session {
             self.wait_for_node(id, effects);
             return;
         };
+        if pending.tried_table().is_some_and(|table| table >= record.table_id_next) {
+            // Another client has begun the change, in a table that may have got the name since.
+            let node = self.peers.nodes.iter().find(|(_, it)| it.up().is_some()).map(|it| *it.0);
+            node.into_iter().for_each(|node| self.ask_record(node, effects));
+            return self.back_off(now, id, 0, true, effects);
+        }
         self.reform_write(id, &record);
         let table = match self.prepare(now, id, &record) {
             Ok(table) => table,
@@ -193,9 +199,10 @@ impl Session {
             None => None,
         };
         // A copy of a table may have the effect of a change, but not its id. It would count an addition twice, or find a condition false.
+        // A truncation has neither, but it may have been filled again by the time a caller repeats the change.
         if let (Some(tried), Some(asked), Some(table)) = (tried, request.table(), table)
             && tried != asked
-            && !table.is_truncation
+            && (!table.is_truncation || pending.repeats_operation())
         {
             pending.is_forgotten = true;
             pending.trail.note(None, "the table was replaced since the first attempt".to_owned());

@@ -12,7 +12,7 @@ use quoit_objects::{
 use quoit_protocol::change::{ChangeId, Changed, KeyAction, KeyCondition};
 use quoit_protocol::{ClientRequest, FailureCode, Item, Key, Page, TableChange};
 use quoit_ring::tracking::TrackingChange;
-use quoit_ring::{ClusterRecord, HybridTime, Level, TableOptions};
+use quoit_ring::{ClusterRecord, HybridTime, Level, TableId, TableOptions};
 use quoit_session::{OperationError, Request, Trail, own_refusal};
 
 use crate::TableKind;
@@ -173,7 +173,11 @@ impl Table {
     }
 
     pub(crate) fn directory(&self) -> Directory {
-        let (id, record) = (self.present_id(), self.driver.record());
+        self.directory_of(self.present_id())
+    }
+
+    fn directory_of(&self, id: TableId) -> Directory {
+        let record = self.driver.record();
         let mut views = self.driver.views.lock().unwrap_or_else(PoisonError::into_inner);
         if !views.contains_key(&id) {
             views.retain(|table, _| record.table_by_id(*table).is_some());
@@ -190,21 +194,20 @@ impl Table {
         repeats: Option<ChangeId>,
     ) -> Result<(Box<Changed>, Service), ChangeFailure> {
         let began = self.driver.runtime.now();
-        let mut repeats = repeats;
         let outcome = loop {
             let id = self.present_id();
-            match self
-                .directory()
-                .change(key.clone(), condition.clone(), action.clone(), repeats)
-                .await
-            {
-                // The id tells the session where the change may be done.
-                Err(Error::Unknown { change: Some(change), .. }) if self.is_replaced(id) => {
-                    repeats = Some(change)
+            let directory = self.directory_of(id);
+            let outcome =
+                directory.change(key.clone(), condition.clone(), action.clone(), repeats).await;
+            let may_follow = || match &outcome {
+                // Any other successor may be a copy that has the effect of the change.
+                Err(Error::Unknown { .. }) => {
+                    repeats.is_none() && self.present().definition.is_truncation
                 }
-                outcome @ Err(Error::Unknown { .. }) => break outcome,
-                Err(_) if self.is_replaced(id) => {}
-                outcome => break outcome,
+                _ => true,
+            };
+            if outcome.is_ok() || !self.is_replaced(id) || !may_follow() {
+                break outcome;
             }
         };
         match outcome {
@@ -212,11 +215,20 @@ impl Table {
                 Ok((answer, Service::new(service, Level::Quorum, self.driver.runtime.since(began))))
             }
             Err(error) => {
-                let id = if let Error::Unknown { change, .. } = error { change } else { None };
-                Err(ChangeFailure::Failed {
-                    id,
-                    error: WriteError::from_session(of_session(error, self), self.name()),
-                })
+                let id = match &error {
+                    Error::Unknown { change, .. } => *change,
+                    // The earlier call was invalid too, or a node has made sure that it is not done.
+                    Error::Invalid(_) => None,
+                    Error::NotDone(OperationError::Refused { failure, .. })
+                        if failure.code == FailureCode::Invalid =>
+                    {
+                        None
+                    }
+                    // A failed preparation says nothing about the earlier call.
+                    _ => repeats,
+                };
+                let error = WriteError::from_session(of_session(error, self), self.name());
+                Err(ChangeFailure::Failed { id, error })
             }
         }
     }

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join5};
 use quoit_client::feed::{Scope, Start};
 use quoit_client::index::SortRange;
 use quoit_client::objects::Put;
@@ -91,10 +91,15 @@ fn an_unanswered_change_follows_its_table_only_if_nothing_of_it_can_be_left() {
     for name in ["emptied", "replaced", "staying", "copy"] {
         run(&up, &format!("tables create {name} --policy register"));
     }
+    for name in ["ordered-emptied", "ordered-replaced", "ordered-copy"] {
+        run(&up, &format!("tables create {name} --ordered"));
+    }
     // The client stands still between the calls of `block_on`.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("ours");
     let client = runtime.block_on(up.client_async());
     let [emptied, replaced, staying] = ["emptied", "replaced", "staying"]
+        .map(|name| runtime.block_on(client.table(name)).expect("it was created"));
+    let ordered = ["ordered-emptied", "ordered-replaced"]
         .map(|name| runtime.block_on(client.table(name)).expect("it was created"));
     let adding = |table, key| client.transaction().add(table, key, 1);
     let first = adding(&emptied, "first").add(&replaced, "first", 1).add(&staying, "first", 1);
@@ -106,11 +111,12 @@ fn an_unanswered_change_follows_its_table_only_if_nothing_of_it_can_be_left() {
         adding(&emptied, "named").idempotency_id("order 7"),
         adding(&replaced, "alone"),
     ];
-    let mut outcomes = pin!(join4(
+    let mut outcomes = pin!(join5(
         join_all(transactions.iter().map(Transaction::run)),
         emptied.add("single", 1),
         replaced.add("single", 1),
         replaced.replace("plain", "x"),
+        join_all(ordered.iter().map(|it| it.add("single", 1))),
     ));
 
     up.signal("n1", Signal::STOP);
@@ -122,8 +128,11 @@ fn an_unanswered_change_follows_its_table_only_if_nothing_of_it_can_be_left() {
     run(&up, "tables truncate emptied --yes");
     run(&up, "tables truncate copy --yes");
     run(&up, "tables rename copy replaced --replace --yes");
+    run(&up, "tables truncate ordered-emptied --yes");
+    run(&up, "tables rename ordered-copy ordered-replaced --replace --yes");
 
-    let (transactions, in_emptied, in_replaced, plain) = runtime.block_on(outcomes);
+    let (transactions, in_emptied, in_replaced, plain, in_ordered) = runtime.block_on(outcomes);
+    assert!(matches!(&in_ordered[..], [Ok(1), Err(it)] if it.is_unknown()), "{in_ordered:?}");
     assert!(in_emptied.is_ok() && plain.is_ok(), "{in_emptied:?}, {plain:?}");
     assert!(in_replaced.as_ref().is_err_and(|it| it.class().is_unknown), "{in_replaced:?}");
     let is_unknown = |it| matches!(it, &Err(TransactionError::Unknown { .. }));
@@ -164,7 +173,9 @@ async fn a_change_that_its_caller_repeats_is_not_made_again_in_a_copy_of_its_tab
     up.run(&["restore", "--table", "restored", "--at", &at.utc_text(), "--replace", "--yes"]);
     run(&up, "add its-copy sum 2");
     run(&up, "tables rename its-copy ordered --replace --yes");
-    for (table, id) in [restored, ordered] {
+    run(&up, "tables truncate emptied --yes");
+    run(&up, "add emptied sum 2");
+    for (table, id) in [restored, ordered, emptied] {
         let fresh = up.client_async().await.table(table.name()).await.expect("it has the name");
         for table in [table, &fresh] {
             let outcome = table.clone().repeating(*id).add("sum", 1).await;
@@ -176,12 +187,9 @@ async fn a_change_that_its_caller_repeats_is_not_made_again_in_a_copy_of_its_tab
         assert_eq!(sum_in(table).await, 2);
     }
 
-    run(&up, "tables truncate emptied --yes");
     run(&up, "tables rename renamed other");
-    for ((table, id), sum) in [(emptied, 1), (renamed, 2)] {
-        table.clone().repeating(*id).add("sum", 1).await.expect(table.name());
-        assert_eq!(sum_in(table).await, sum);
-    }
+    renamed.0.clone().repeating(renamed.1).add("sum", 1).await.expect("the table is the same");
+    assert_eq!(sum_in(&renamed.0).await, 2);
     up.stop();
 }
 
@@ -189,9 +197,13 @@ async fn a_change_that_its_caller_repeats_is_not_made_again_in_a_copy_of_its_tab
 async fn add_without_answer(up: &Up, table: &Table) -> ChangeId {
     table.add("sum", 1).await.expect("the node runs");
     up.signal("n1", Signal::STOP);
-    let outcome = table.clone().with_timeout(Duration::from_secs(1)).add("sum", 1).await;
-    up.signal("n1", Signal::CONT);
+    let impatient = table.clone().with_timeout(Duration::from_millis(500));
+    let outcome = impatient.add("sum", 1).await;
     let Err(ConditionError::Unknown { id, .. }) = outcome else { panic!("{outcome:?}") };
+    // In an ordered table, the repetition fails before it sends the change.
+    let again = impatient.repeating(id).add("sum", 1).await;
+    up.signal("n1", Signal::CONT);
+    assert!(matches!(again, Err(ConditionError::Unknown { id: it, .. }) if it == id), "{again:?}");
     id
 }
 

@@ -258,6 +258,14 @@ fn a_repeated_change_says_whether_the_nodes_have_forgotten_it() {
 }
 
 #[test]
+fn a_change_that_was_begun_in_a_later_table_waits_for_a_newer_record() {
+    let mut world = World::connected(3);
+    let earlier = ChangeId::in_table(WriteId(1, 2), HybridTime(3), record(1, 3).table_id_next);
+    let (_, asked) = world.send(change(KeyCondition::Absent, Some(earlier)));
+    assert!(matches!(asked.message, ClientRequest::AskRecord(_)), "{:?}", asked.message);
+}
+
+#[test]
 fn a_change_whose_time_is_refused_is_begun_again_with_the_time_of_the_node() {
     let mut world = World::connected(3);
     let (_, effects) = world.submit(get());

@@ -17,6 +17,7 @@ fn world() -> World {
     let options = record.tables[1].options.clone();
     record.tables.push(Table::new(FEW, "few", TableOptions { replication: 1, ..options.clone() }));
     record.tables.push(Table::new(OTHER, "other", options));
+    record.table_id_next = TableId(OTHER.0 + 1);
     world.session.record = Some(Arc::new(record));
     world
 }
