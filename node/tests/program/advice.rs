@@ -270,13 +270,18 @@ fn a_lost_datacenter_is_removed_and_takes_no_feed_or_history_with_it() {
 
 #[test]
 #[ignore = "slow: .ci/deep stories"]
-fn a_full_table_gets_room() {
+fn a_full_table_and_a_full_prefix_get_room() {
     let up = cluster().nodes(1).vnodes(16).start();
     run(&up, "tables create small --max-bytes 1K");
     run(&up, &format!("put small ann {}", "pears".repeat(1_000)));
     run(&up, &advised(&up, "tables alter small").replace("SIZE", "1G"));
     wait_until_well(&up);
     run(&up, "put small ben plums");
+
+    run(&up, "access quota sm* --max-bytes 1K");
+    run(&up, &advised(&up, "access quota").replace("SIZE", "1G").replace('\'', ""));
+    wait_until_well(&up);
+    run(&up, "put small cy figs");
 }
 
 #[test]

@@ -59,6 +59,25 @@ pub(super) fn wait_for_audit(up: &Up, parts: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow: .ci/deep stories"]
+async fn a_tenant_that_sends_less_as_the_status_advises_ends_the_problem() {
+    let up = cluster().nodes(1).configure("[http]", "connections_max = 32").start();
+    run(&up, "buckets create pictures");
+    let phones = Tenant::new(&up, "phones --role read-write");
+    let mut uploads = Vec::new();
+    for number in 0..30 {
+        uploads.push(phones.open(&format!("PUT /v1/buckets/pictures/objects/{number}"), 1).await);
+    }
+    assert!(run(&up, "status").contains("have that client send less at a time"));
+    drop(uploads);
+    let upload = async || phones.ask("PUT", "/v1/buckets/pictures/objects/cat", b"x").await.status;
+    until_async("no problem is left", async || {
+        upload().await == 204 && run(&up, "status").contains("no problems")
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn requests_that_wait_take_no_place_and_no_tenant_takes_all_connections() {
     let up =
         cluster().nodes(1).configure("[http]", "connections_max = 32\nin_flight_max = 2").start();

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quoit_admin::{ClusterView, Problem};
+use quoit_admin::{Changes, ClusterView, Problem};
+use quoit_protocol::members::MembersChange;
+use quoit_ring::layout::Staged;
 use quoit_ring::{ConflictPolicy, Level, NodeId};
 
-use crate::closings::often;
+use crate::closings::{begin, often};
 use crate::feeds::Tracked;
 use crate::feeds::indexes::{by_user, order, tracking};
 use crate::slow_nodes::busy_world;
@@ -15,13 +17,20 @@ use crate::world::{Put, World, delete, keep_hints, named, node, options, put};
 
 /// The problems that `quoit status` prints for a client that reaches all running nodes.
 pub fn problems(world: &mut World) -> String {
+    text_of(&view(world))
+}
+
+fn text_of(view: &ClusterView) -> String {
+    view.problems().iter().map(Problem::render).collect()
+}
+
+fn view(world: &mut World) -> ClusterView {
     let answers =
         BTreeMap::from_iter(world.running_ids().into_iter().map(|it| (it, world.status(it))));
     let record = Arc::new(world.record(world.first_running()).clone());
     let silent = record.members.iter().filter(|it| !answers.contains_key(&it.id));
     let silent = silent.map(|it| (it.id, "no answer".to_owned())).collect();
-    let view = ClusterView { record, answers, silent, changes: Default::default() };
-    view.problems().iter().map(Problem::render).collect()
+    ClusterView { changes: Changes::of(&record), record, answers, silent }
 }
 
 /// Does one step after the other, until the status is as wanted.
@@ -172,4 +181,33 @@ fn a_feed_catches_up_when_its_slow_disks_are_mended() {
     (1..=3).for_each(|id| it.world.slow_down_disk(node(id), 0));
     it.world.put(node(1), table, put("last", &order("ann", 0))).expect("the disks are fast");
     until_well(&mut it.world);
+}
+
+#[test]
+#[ignore = "slow: .ci/deep scenarios"]
+fn a_removed_member_of_an_older_release_that_runs_again_is_stopped_or_kept() {
+    for is_kept in [false, true] {
+        let (mut world, table) =
+            World::with(1, 4, often).and_table(options(ConflictPolicy::Latest));
+        world.put(node(1), table, put("k", "v")).expect("all run");
+        world.crash(node(4), false);
+        // The removal is applied, but cannot end.
+        world.crash(node(3), false);
+        world.run_ms(15_000);
+        begin(&mut world, 1, vec![Staged::Remove(node(4))]);
+        world.start(node(4));
+        world.run_ms(5_000);
+        let mut view = view(&mut world);
+        // A node of this release refuses to serve.
+        view.answers.get_mut(&node(4)).expect("it runs").state = "serving".to_owned();
+        let advice = text_of(&view);
+        assert!(advice.contains("stop the process, or run `quoit cancel`"), "{advice}");
+        match is_kept {
+            true => _ = world.change_members(node(1), MembersChange::Cancel),
+            false => world.crash(node(4), false),
+        }
+        world.start(node(3));
+        until_well(&mut world);
+        assert_eq!(world.record(node(1)).member(node(4)).is_some(), is_kept);
+    }
 }

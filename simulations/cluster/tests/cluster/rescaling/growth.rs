@@ -9,6 +9,7 @@ use quoit_ring::tracking::{FeedOptions, TrackingChange};
 use quoit_ring::{ConflictPolicy, Epoch, Level, TableId, TableOptions};
 
 use super::{POLICIES, check_stores, stage, wait_for_end, with_replicas};
+use crate::advice::{problems, until_well};
 use crate::closings::{begin, often, read, write_keys};
 use crate::world::{World, member, node};
 
@@ -133,6 +134,10 @@ fn a_cancelled_growth_does_not_begin_again_and_the_table_lacks_replicas_until_it
 #[test]
 #[ignore = "slow: .ci/deep scenarios"]
 fn a_table_that_was_made_beside_an_older_member_stays_and_lacks_replicas_until_its_n_is_named() {
+    [2, 3].into_iter().for_each(follow_the_advice_on_an_older_table);
+}
+
+fn follow_the_advice_on_an_older_table(named: u8) {
     let mut world = World::sized(1, 2, 4, |config| {
         often(config);
         config.begins_upgraded = false;
@@ -149,12 +154,19 @@ fn a_table_that_was_made_beside_an_older_member_stays_and_lacks_replicas_until_i
     join(&mut world, &[3]);
     world.run_ms(5_000);
     assert_eq!((stage(&world, node(1)), lacking(&world)), (None, vec!["t"]));
+    let advice = problems(&mut world);
+    assert!(advice.contains("alter t --n 3`") && advice.contains("alter t --n N`"), "{advice}");
 
-    let keep = || MembersChange::StageReplicas(table, 2.into());
-    let refusal = format!("{:?}", world.try_change_members(node(1), keep()));
+    let alter = |replicas: u8| MembersChange::StageReplicas(table, replicas.into());
+    let refusal = format!("{:?}", world.try_change_members(node(1), alter(2)));
     assert!(refusal.contains("n2 runs an older version"), "{refusal}");
     world.set_peer_version(node(2), PEER_VERSION);
     world.run_ms(1_000);
-    world.change_members(node(1), keep());
-    assert_eq!((replicas(&world, table), lacking(&world)), (2, vec![]));
+    world.change_members(node(1), alter(named));
+    if named == 3 {
+        world.change_members(node(1), MembersChange::Rescale(vec![(table, 3.into())]));
+        grow(&mut world);
+    }
+    assert_eq!((replicas(&world, table), lacking(&world)), (named, vec![]));
+    until_well(&mut world);
 }
