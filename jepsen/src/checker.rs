@@ -22,12 +22,11 @@ mod verdict;
 use crate::history::{Call, HistoryError, Operation, Process, Step, calls};
 
 pub(crate) use self::bank::{AUDIT, OPENING_BALANCE, POINT_IN_TIME, Statement, TRANSFER, Transfer};
-pub(crate) use self::feed::ENDED;
 use self::feed::Reports;
 pub(crate) use self::keyed::REPLICA_READ;
 use self::keyed::{Keyed, by_key};
 use self::observed::Writes;
-pub(crate) use self::observed::{EXPORT, FEED_ACTIVE, LOSS_ACCEPTED, QUERY, WATCH, is_observation};
+pub(crate) use self::observed::{EXPORT, FEED_ACTIVE, QUERY, WATCH, is_observation};
 pub(crate) use self::verdict::{Anomaly, Link, Verdict};
 
 /// Name of the nemesis operation after which no fault is active any more and every key is read once

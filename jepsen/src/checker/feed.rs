@@ -1,8 +1,8 @@
 //! Change feeds: each watcher gets the numbers of each lane once and in order, and all watchers get the same events.
 //! `writes` and `states` then compare the events of each key with its writes.
 //!
-//! A feed promises to have the writes that begin after its line [`FEED_ACTIVE`]. An accepted loss may end a feed, and take
-//! its last events. So only the last feed of a history must be complete, and only if the history ends with an export.
+//! A feed promises to have the writes that begin after its line [`FEED_ACTIVE`]. No fault of the suite may end it. It must
+//! be complete if the history ends with an export.
 
 mod states;
 #[cfg(test)]
@@ -11,14 +11,9 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::observed::{
-    Export, FEED_ACTIVE, LOSS_ACCEPTED, WATCH, Write, Writes, malformed, report, shown,
-};
+use super::observed::{Export, FEED_ACTIVE, WATCH, Write, Writes, malformed, report, shown};
 use super::verdict::Verdict;
 use crate::history::{Call, HistoryError, Operation, Process, Value};
-
-/// The `:refusal` of a watch whose feed has ended.
-pub(crate) const ENDED: &str = "ended";
 
 /// What the events of a feed report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +71,7 @@ pub(super) fn check(
 ) -> Result<Option<CompleteFeed>, HistoryError> {
     let watches: Vec<Call<'_>> =
         observations.iter().filter(|call| call.invoke.f == WATCH).copied().collect();
-    check_refusals(&watches, history, verdict);
+    check_refusals(&watches, verdict);
     let events = watches.iter().filter(|call| call.is_ok()).map(Event::parse);
     let events = events.collect::<Result<Vec<_>, _>>()?;
     let (numbered, positions) = check_numbers(&events, verdict);
@@ -147,13 +142,11 @@ fn marks<'a>(history: &'a [Operation], name: &'a str) -> impl Iterator<Item = &'
     history.iter().filter(move |line| line.process == Process::Nemesis && line.f == name)
 }
 
-/// Reports the watchers that could not continue from their cursors, unless an accepted loss has ended their feed.
-fn check_refusals(watches: &[Call<'_>], history: &[Operation], verdict: &mut Verdict) {
-    let loss = marks(history, LOSS_ACCEPTED).next().map_or(usize::MAX, |line| line.index);
+/// Reports the watchers that could not continue from their cursors.
+fn check_refusals(watches: &[Call<'_>], verdict: &mut Verdict) {
     for call in watches {
         let Some(end) = call.completion else { continue };
-        let Some(refusal) = end.value.field("refusal") else { continue };
-        if *refusal != Value::from(ENDED) || end.index < loss {
+        if end.value.field("refusal").is_some() {
             let error = end.error.as_deref().unwrap_or("no reason is known");
             let message = format!("no fault justifies that a watcher cannot continue: {error}");
             report(verdict, "cursor refused", 0, message, [*call]);

@@ -18,8 +18,6 @@ pub(crate) const QUERY: &str = "query";
 pub(crate) const EXPORT: &str = "export";
 /// Name of the nemesis operation from which on a feed promises to have every write. Its value is the feed's id.
 pub(crate) const FEED_ACTIVE: &str = "feed-active";
-/// Name of the nemesis operation from which on the feed may end, because the operator gives up the data of lost nodes.
-pub(crate) const LOSS_ACCEPTED: &str = "loss-accepted";
 
 /// Whether an operation with this name is one of the observers, and not of the workload.
 pub(crate) fn is_observation(f: &str) -> bool {

@@ -9,7 +9,7 @@ use quoit_client::{Level, NodeId};
 use tokio::time::sleep;
 
 use super::{NOTICE, Scene, process};
-use crate::checker::{AVAILABLE, EXCUSED, LOSS_ACCEPTED};
+use crate::checker::{AVAILABLE, EXCUSED};
 use crate::cluster::{Cluster, ClusterError, Standing};
 
 /// N of the tables, in each datacenter.
@@ -76,7 +76,6 @@ pub(super) async fn lose(scene: &mut Scene<'_>, level: Level) -> Result<String, 
     if can_decide {
         scene.cluster.remove(&hosts).await?;
     } else {
-        scene.recorder.nemesis(LOSS_ACCEPTED, "feeds end, and indexes are built anew", "recovery");
         scene.cluster.recover_without(&hosts).await?;
     }
     scene.cluster.apply().await?;

@@ -1,5 +1,4 @@
-//! The keeper asks for the feed and the indexes that the table lacks, as an operator would: for the late indexes, and for a new
-//! feed after an accepted loss.
+//! The keeper asks for the feed and the indexes that the table lacks, as an operator would, and notes when the feed is active.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

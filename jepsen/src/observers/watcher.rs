@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{fields, number};
-use crate::checker::{ENDED, WATCH};
+use crate::checker::WATCH;
 use crate::history::{Kind, Process, Value};
 use crate::recorder::{Details, Recorder};
 use crate::workload::{held, key_number};
@@ -86,7 +86,7 @@ impl Watcher {
         let refusal = match error {
             WatchError::FeedEnded => {
                 (self.ended, self.position) = (feed.max(self.ended), None);
-                Some(ENDED)
+                Some("ended")
             }
             // Before its first watch, a feed may not exist or be active yet.
             WatchError::NoFeed { .. } | WatchError::NotActive { .. } if feed.is_none() => None,

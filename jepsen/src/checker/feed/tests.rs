@@ -126,15 +126,13 @@ fn writes_before_a_feed_is_active_need_no_events() {
 }
 
 #[test]
-fn only_an_accepted_loss_may_end_a_feed_and_take_its_last_events() {
+fn nothing_may_end_a_feed_or_take_its_last_events() {
     let refused = |why| format!("7 invoke watch\n7 fail watch {{:feed 1 :refusal \"{why}\"}}\n");
-    let (loss, next) = ("nemesis info loss-accepted\n", "nemesis info feed-active 2\n");
     assert_eq!(after(&[&refused("ended")]), ["cursor refused"]);
-    assert_eq!(after(&[loss, &refused("other")]), ["cursor refused"]);
-    let ended = [&*events(7, "1 5 nil 1"), loss, &refused("ended"), next].concat();
-    assert!(after(&[&ended, &export("[]")]).is_empty());
+    assert_eq!(after(&[&refused("other")]), ["cursor refused"]);
+    let next = [&*events(7, "1 5 nil 1"), "nemesis info feed-active 2\n"].concat();
     let later = write("ok", 6, "3") + &write("ok", 6, "[3 nil]");
-    assert_eq!(after(&[&ended, &later, &export("[]")]), ["lost event"; 2]);
+    assert_eq!(after(&[&next, &later, &export("[]")]), ["lost event"; 2]);
 }
 
 #[test]
