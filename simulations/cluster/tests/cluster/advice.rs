@@ -203,7 +203,7 @@ fn a_removed_member_of_an_older_release_that_runs_again_is_stopped_or_kept() {
         let advice = text_of(&view);
         assert!(advice.contains("stop the process, or run `quoit cancel`"), "{advice}");
         match is_kept {
-            true => _ = world.change_members(node(1), MembersChange::Cancel),
+            true => world.change_members(node(1), MembersChange::Cancel),
             false => world.crash(node(4), false),
         }
         world.start(node(3));
